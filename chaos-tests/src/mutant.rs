@@ -180,7 +180,7 @@ impl Mutant {
 
     /// Breaks what a leader does first.
     pub fn elected(self, state: &State) -> Vec<Command> {
-        let tasks = state.tasks.values().filter(|task| task.is_live());
+        let tasks = state.tasks.in_order().filter(|task| task.is_live());
         match self {
             Self::RestartsAll => {
                 let end = |task: &Arc<Task>| Command::SetDesired {

@@ -1,8 +1,9 @@
 //! Size instead of chaos: what a large cluster costs its leader, from the submission of services until every task runs.
 //!
 //! The leader does all that it does in a real cluster, in that order: requests, plans and reports are written as entries of the log,
-//! read back and applied; nodes that a change concerns are told what is new for them. The agents carry out at once what they are
-//! told, and say so in two steps. Nothing breaks, and there is no clock: who calls [`run`] may look at one.
+//! read back and applied; nodes that a change concerns are told what is new for them. As there, it plans on one thread while another
+//! tells nodes and takes their reports. The agents carry out at once what they are told, and say so in two steps. Tasks are on their hosts'
+//! networks. Nothing breaks, and there is no clock: who calls [`run`] may look at one.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +48,7 @@ pub fn run(tasks: u32) -> Result<Outcome, String> {
         let ids = IdSource::new(cluster.ids.draw());
         cluster.commit(vec![Command::CreateService { spec: Box::new(service(number)), ids }])?;
     }
-    while cluster.lead()? | cluster.tell()? {}
+    while cluster.turn()? {}
     let running = cluster.state.tasks.values().filter(|task| task.status.state == TaskState::Running).count();
     let wanted = services * TOGETHER;
     if running != wanted as usize {
@@ -114,14 +115,18 @@ impl Cluster {
 
     /// What a proposal goes through on its way into the state.
     fn commit(&mut self, commands: Vec<Command>) -> Result<(), String> {
+        self.take(&codec::encode_entry(&Entry::new(self.now, commands)))
+    }
+
+    /// The same of one that is written.
+    fn take(&mut self, entry: &[u8]) -> Result<(), String> {
         self.now = Timestamp(self.now.0 + 1_000_000);
-        let entry = codec::encode_entry(&Entry::new(self.now, commands));
         if entry.len() > LARGEST_ENTRY {
             return Err(format!("an entry has {} bytes", entry.len()));
         }
         self.entries += 1;
         self.bytes += entry.len() as u64;
-        let entry = codec::decode_entry(&entry).map_err(|error| error.to_string())?;
+        let entry = codec::decode_entry(entry).map_err(|error| error.to_string())?;
         let before = self.state.clone();
         apply(&mut self.state, &entry).map_err(|refusal| refusal.to_string())?;
         let audience = Audience::between(&before, &self.state);
@@ -130,26 +135,29 @@ impl Cluster {
             None => self.told.keys().copied().collect(),
         };
         for node in concerned {
-            self.concerned.entry(node).or_default().join(audience.changes());
+            self.concerned.entry(node).or_default().join(&audience, node);
         }
         Ok(())
     }
 
-    /// One plan; whether anything came of it.
-    fn lead(&mut self) -> Result<bool, String> {
-        let outcome = self.agenda.plan(&self.state, self.now, &mut self.ids);
-        if let Some(refusal) = outcome.refused {
-            return Err(refusal.to_string());
+    /// One plan, while nodes are told; whether there is more to do.
+    fn turn(&mut self) -> Result<bool, String> {
+        let (mut agenda, mut ids) = (std::mem::take(&mut self.agenda), self.ids);
+        let (state, now) = (self.state.clone(), self.now);
+        let planned = std::thread::scope(|scope| {
+            let planner = scope.spawn(|| lead(&mut agenda, &state, now, &mut ids));
+            self.tell()?;
+            planner.join().map_err(|_| "planning has panicked")?
+        })?;
+        (self.agenda, self.ids) = (agenda, ids);
+        if let Some(entry) = planned {
+            self.take(&entry)?;
         }
-        let acts = !outcome.plan.commands.is_empty();
-        if acts {
-            self.commit(outcome.plan.commands)?;
-        }
-        Ok(self.agenda.taken() || acts)
+        Ok(self.agenda.taken() || self.state.version != state.version)
     }
 
-    /// Tells nodes what is new, and takes their reports; whether there were any.
-    fn tell(&mut self) -> Result<bool, String> {
+    /// Tells nodes what is new, and takes their reports.
+    fn tell(&mut self) -> Result<(), String> {
         let mut reports: Vec<Command> = Vec::new();
         let mut count = 0;
         for (node, due) in std::mem::take(&mut self.concerned) {
@@ -169,8 +177,18 @@ impl Cluster {
         if !reports.is_empty() {
             self.commit(reports)?;
         }
-        Ok(!self.concerned.is_empty())
+        Ok(())
     }
+}
+
+/// The entry of one plan, unless that is empty.
+fn lead(agenda: &mut Agenda, state: &State, now: Timestamp, ids: &mut IdSource) -> Result<Option<Vec<u8>>, String> {
+    let outcome = agenda.plan(state, now, ids);
+    if let Some(refusal) = outcome.refused {
+        return Err(refusal.to_string());
+    }
+    let commands = Some(outcome.plan.commands).filter(|commands| !commands.is_empty());
+    Ok(commands.map(|commands| codec::encode_entry(&Entry::new(now, commands))))
 }
 
 /// The next thing that an agent says of a task; `None` once it runs.

@@ -23,39 +23,42 @@ pub use told::Told;
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
     let networks = || state.networks.values().filter(move |network| network.leases.contains_key(&node));
     let reachable = networks().flat_map(|network| state.services_on(&network.spec.name));
-    let own = state.tasks_on(node).filter_map(|task| state.services.get(&task.service));
-    let known = state.publishing_services().chain(reachable).chain(own);
-    let services: BTreeMap<ServiceId, &Service> = known.map(|service| (service.id, service)).collect();
-    let part = part(state, node, networks(), services.into_values());
-    let (secrets, configs) = contents(state, &part.tasks);
+    let tasks = state.tasks_on(node).filter(|task| is_at(task, node));
+    let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
+    let own: BTreeSet<ServiceId> = tasks.values().map(|task| task.service).collect();
+    let known = state.publishing_services().chain(reachable).map(|service| service.id).chain(own.iter().copied());
+    let (secrets, configs) = contents(state, &tasks);
     let (peers, neighbours) = others(state, node);
     Assignments {
+        tasks,
         secrets,
         configs,
         peers,
         neighbours,
         data_path_port: data_path_port(state),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.of_node(node)).unwrap_or_default(),
-        ..part
+        ..part(state, node, networks(), &known.collect(), |service| own.contains(service))
     }
 }
 
-/// The node's tasks, and what it has to know of these networks and services.
+/// A task that was given up is no longer the node's, should the node come back: its container goes.
+fn is_at(task: &Task, node: NodeId) -> bool {
+    task.node == Some(node) && task.status.state != TaskState::Orphaned
+}
+
+/// What the node has to know of these networks and services; `is_own`: a service has tasks there.
 fn part<'a>(
     state: &'a State,
     node: NodeId,
     networks: impl Iterator<Item = &'a Network>,
-    services: impl Iterator<Item = &'a Service>,
+    services: &BTreeSet<ServiceId>,
+    is_own: impl Fn(&ServiceId) -> bool,
 ) -> Assignments {
-    // A task that was given up is no longer the node's, should the node come back: its container goes.
-    let held = state.tasks_on(node).filter(|task| task.status.state != TaskState::Orphaned);
-    let tasks: BTreeMap<TaskId, Arc<Task>> = held.map(|task| (task.id, task.clone())).collect();
-    let own: BTreeSet<ServiceId> = tasks.values().map(|task| task.service).collect();
     let network = |network: &Network| Some((network.id, network_at(state, network, node)?));
-    let endpoint =
-        |service: &Service| Some((service.id, endpoint_at(state, service, node, own.contains(&service.id))?));
-    let (networks, endpoints) = (networks.filter_map(network).collect(), services.filter_map(endpoint).collect());
-    Assignments { tasks, networks, endpoints, ..Assignments::default() }
+    let endpoint = |id: &ServiceId| Some((*id, endpoint_at(state, state.services.get(id)?, node, is_own(id))?));
+    let (networks, endpoints) =
+        (networks.filter_map(network).collect(), services.iter().filter_map(endpoint).collect());
+    Assignments { networks, endpoints, ..Assignments::default() }
 }
 
 /// The contents that tasks refer to. What an id stands for never changes.

@@ -364,7 +364,7 @@ mod tests {
         let mut world = World::new(1);
         world.up(stack([service("db"), service("web")])).unwrap();
         world.converge();
-        let tasks = || world.state.tasks.keys().copied().collect::<Vec<_>>();
+        let tasks = || world.state.tasks.in_order().map(|task| task.id).collect::<Vec<_>>();
         let intent = |action| Command::SetIntent { tasks: tasks(), action, ids: IdSource::new(5) };
         assert_eq!(told(&world, intent(IntentAction::Stop)), ["shop-db-1 Stopped", "shop-web-1 Stopped"]);
         assert_eq!(told(&world, intent(IntentAction::Restart)), ["shop-db-1 Restarted", "shop-web-1 Restarted"]);

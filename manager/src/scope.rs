@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
-use model::{Meta, Network, Node, NodeId, Service, ServiceId, Task};
+use model::{Meta, Network, Node, NodeId, Service, ServiceId};
 
 use crate::state::State;
 
@@ -108,15 +108,17 @@ impl Scope {
     }
 
     fn follow_tasks(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
-        for item in before.tasks.diff(&after.tasks) {
-            let task: &Task = match &item {
-                DiffItem::Add(_, task) | DiffItem::Update { new: (_, task), .. } | DiffItem::Remove(_, task) => task,
-            };
+        for (old, new) in before.tasks.changes(&after.tasks) {
+            let Some(task) = new.or(old) else { continue };
             touched.insert(task.service);
-            self.nodes.extend(task.node);
+            // It counts for its node's addresses from when it comes, whatever becomes of it there.
+            let comes = old.is_none_or(|old| old.node != task.node || old.spec != task.spec);
+            if comes && !task.spec.network.attachments().is_empty() {
+                self.nodes.extend(task.node);
+            }
             // What it used its service uses too, while that is as it was when the task was made.
             let is_declared = |service: &Service| service.spec_version == task.spec_version;
-            if matches!(item, DiffItem::Remove(..)) && !after.services.get(&task.service).is_some_and(is_declared) {
+            if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
                 self.released = true;
             }
         }

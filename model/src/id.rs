@@ -19,10 +19,10 @@ pub struct ParseIdError {
 }
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+/// Twelve digits at a time fit into a machine word, which is much faster to reckon with than 128 bits are.
+const WORD: u128 = 36u128.pow(12);
 
 fn base36(mut value: u128) -> [u8; OBJECT_ID_LEN] {
-    // Twelve digits at a time fit into a machine word, which divides much faster than 128 bits do.
-    const WORD: u128 = 36u128.pow(12);
     let mut digits = [b'0'; OBJECT_ID_LEN];
     for word in digits.rchunks_mut(12) {
         let mut low = (value % WORD) as u64;
@@ -39,13 +39,14 @@ fn parse_base36(text: &str) -> Option<u128> {
     if text.len() != OBJECT_ID_LEN {
         return None;
     }
-    text.bytes().try_fold(0u128, |value, byte| {
-        let digit = match byte {
-            b'0'..=b'9' => byte - b'0',
-            b'a'..=b'z' => byte - b'a' + 10,
-            _ => return None,
-        };
-        value.checked_mul(36)?.checked_add(u128::from(digit))
+    let digit = |byte: &u8| match byte {
+        b'0'..=b'9' => Some(byte - b'0'),
+        b'a'..=b'z' => Some(byte - b'a' + 10),
+        _ => None,
+    };
+    text.as_bytes().rchunks(12).rev().try_fold(0u128, |value, word| {
+        let low = word.iter().try_fold(0, |low: u64, byte| Some(low * 36 + u64::from(digit(byte)?)))?;
+        value.checked_mul(WORD)?.checked_add(low.into())
     })
 }
 
@@ -59,6 +60,11 @@ macro_rules! object_id {
             /// The id that these 128 random bits give.
             pub const fn from_random(bits: u128) -> Self {
                 Self(bits)
+            }
+
+            /// The bits that it was made from.
+            pub const fn bits(self) -> u128 {
+                self.0
             }
         }
 

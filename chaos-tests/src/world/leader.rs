@@ -199,7 +199,7 @@ impl World {
         };
         for node in concerned {
             if let Some(session) = self.manager.sessions.get_mut(&node) {
-                session.due.join(audience.changes());
+                session.due.join(&audience, self.nodes[node].id);
             }
             self.dispatch_soon(node);
         }

@@ -104,7 +104,7 @@ impl World {
 
     /// For one task, or for all of its service.
     fn intent(&mut self, action: IntentAction) -> Option<Command> {
-        let all: Vec<TaskId> = self.manager.state.tasks.keys().copied().collect();
+        let all: Vec<TaskId> = self.manager.state.tasks.in_order().map(|task| task.id).collect();
         let task = self.random.pick(&all)?;
         let service = self.manager.state.tasks.get(&task)?.service;
         let tasks = match self.random.chance(50) {

@@ -41,7 +41,7 @@ impl Taken {
 
 /// Brings each service's endpoint to what its spec asks for.
 pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
-    let mut claimants = scope.claimants(state).filter(|service| !service.removing).peekable();
+    let mut claimants = scope.claimants(state).filter(|service| !service.removing && may_claim(service)).peekable();
     if claimants.peek().is_none() {
         return;
     }
@@ -53,6 +53,12 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
             commands.push(Command::SetEndpoint { service: service.id, endpoint, seen: service.meta.version });
         }
     }
+}
+
+/// Whether it has an address or a port, or may want one.
+fn may_claim(service: &Service) -> bool {
+    let Service { spec, endpoint, .. } = service;
+    !spec.ports.is_empty() || !spec.network.attachments().is_empty() || *endpoint != Endpoint::default()
 }
 
 /// Addresses that users have chosen for containers.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use imbl::ordmap::DiffItem;
 use model::{
     Attached, AttachmentSpec, Backend, Endpoint, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId,
-    ServiceSpec, Task, TaskState,
+    ServiceSpec, Task, TaskId, TaskState,
 };
 
 use super::{is_apart, lost};
@@ -19,14 +19,19 @@ const MANY: usize = 200;
 pub struct Audience {
     everyone: bool,
     nodes: BTreeSet<NodeId>,
+    /// What may concern any of them.
     changes: Changes,
+    /// The tasks that have changed, in the order of their nodes.
+    tasks: Vec<(NodeId, TaskId)>,
 }
 
-/// What nodes are told of a state that may differ in another one, beside their own tasks.
+/// What a node is told of a state that may differ in another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
     /// All of it.
     pub everything: bool,
+    /// These tasks, which are or were its own.
+    pub tasks: BTreeSet<TaskId>,
     /// These services, or what they lead to.
     pub services: BTreeSet<ServiceId>,
     /// These networks, or who is on them.
@@ -41,12 +46,14 @@ impl Changes {
         Self { everything: true, ..Self::default() }
     }
 
-    /// Both together.
-    pub fn join(&mut self, other: &Self) {
+    /// Takes in what concerns the node of one more change.
+    pub fn join(&mut self, audience: &Audience, node: NodeId) {
         if self.everything {
             return;
         }
-        let Self { everything, services, networks, nodes } = other;
+        let Self { everything, tasks: _, services, networks, nodes } = &audience.changes;
+        let from = audience.tasks.partition_point(|(at, _)| *at < node);
+        self.tasks.extend(audience.tasks[from..].iter().take_while(|(at, _)| *at == node).map(|(_, task)| task));
         self.everything = *everything;
         self.services.extend(services);
         self.networks.extend(networks);
@@ -55,7 +62,7 @@ impl Changes {
     }
 
     fn condense(&mut self) {
-        if self.everything || self.services.len() + self.networks.len() > MANY {
+        if self.everything || self.tasks.len() + self.services.len() + self.networks.len() > MANY {
             *self = Self::everything();
         }
     }
@@ -73,10 +80,11 @@ impl Audience {
         let everyone = before.cluster != after.cluster;
         let changes = Changes { everything: everyone, ..Changes::default() };
         let mut audience = Self { everyone, changes, ..Self::default() };
-        for item in before.tasks.diff(&after.tasks) {
-            let (old, new) = sides(item);
-            audience.add_task(before, old.map(AsRef::as_ref), after, new.map(AsRef::as_ref));
+        for (old, new) in before.tasks.changes(&after.tasks) {
+            audience.add_task(before, old, after, new);
         }
+        audience.tasks.sort_unstable();
+        audience.nodes.append(&mut audience.tasks.iter().map(|(node, _)| *node).collect());
         for item in before.services.diff(&after.services) {
             let (old, new): (Option<&Service>, Option<&Service>) = sides(item);
             audience.changes.services.extend(old.or(new).map(|service| service.id));
@@ -137,11 +145,6 @@ impl Audience {
         self.everyone || self.nodes.contains(&node)
     }
 
-    /// What of it concerns them.
-    pub fn changes(&self) -> &Changes {
-        &self.changes
-    }
-
     /// The nodes, if not everyone.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.everyone).then_some(&self.nodes)
@@ -149,9 +152,9 @@ impl Audience {
 
     fn add_task<'a>(&mut self, before: &'a State, old: Option<&'a Task>, after: &'a State, new: Option<&'a Task>) {
         let sides = [(before, old), (after, new)];
-        self.nodes.extend(sides.iter().filter_map(|(_, task)| task.as_ref()?.node));
+        let [was, is] = [old, new].map(|task| Some((task?.node?, task?.id)));
+        self.tasks.extend(was.filter(|_| was != is).into_iter().chain(is));
         let both = old.into_iter().chain(new);
-        self.changes.services.extend(both.clone().map(|task| task.service));
         self.changes.add_chosen(after, both.flat_map(|task| task.spec.network.attachments()));
         let addressed = |task: &Task| task.spec.network.attachments().iter().any(is_chosen);
         // Others know of it only where it serves or is lost, and by an address of its own.
@@ -162,7 +165,10 @@ impl Audience {
         }
         for (state, task) in sides {
             let service = task.and_then(|task| state.services.get(&task.service));
-            service.into_iter().for_each(|service| self.add_service(state, service));
+            if let Some(service) = service.filter(|service| is_led_to(service)) {
+                self.changes.services.insert(service.id);
+                self.add_service(state, service);
+            }
             for attachment in task.into_iter().flat_map(|task| task.spec.network.attachments()) {
                 self.add_network(state, &attachment.network);
             }
@@ -194,6 +200,11 @@ impl Audience {
             self.nodes.extend(network.leases.keys());
         }
     }
+}
+
+/// Whether any node may have to know which of its tasks serve.
+fn is_led_to(service: &Service) -> bool {
+    !service.endpoint.ports.is_empty() || !service.spec.network.attachments().is_empty()
 }
 
 fn is_chosen(on: &AttachmentSpec) -> bool {

@@ -1,24 +1,32 @@
 //! What one node was told, kept up with the state at the cost of what changes. Pure.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use model::{Assignments, AssignmentsDiff, NodeId, ServiceId};
+use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
-use super::{Changes, assignments, contents, needs, others, part};
+use super::{Changes, assignments, contents, is_at, needs, others, part};
 use crate::state::State;
+
+type Tasks = BTreeMap<TaskId, Arc<Task>>;
 
 /// What one node was told last.
 #[derive(Debug, Clone, Default)]
-pub struct Told(Assignments);
+pub struct Told {
+    all: Assignments,
+    /// Tasks that were left as they had been: they stay due, though they change no more.
+    held: BTreeSet<TaskId>,
+}
 
 impl Told {
     /// All of it.
     pub fn all(&self) -> &Assignments {
-        &self.0
+        &self.all
     }
 
     /// What leads the node from what it was told last to its [`assignments`] of this state, if no more than `due` has changed
-    /// since. `hold` may leave tasks as they were.
+    /// since. `hold` may leave tasks as they were, and is shown those again the next time.
     pub fn renew(
         &mut self,
         state: &State,
@@ -26,35 +34,48 @@ impl Told {
         due: &Changes,
         hold: impl FnOnce(&mut Assignments),
     ) -> AssignmentsDiff {
-        let diff = if due.everything {
-            let mut next = assignments(state, node);
-            hold(&mut next);
-            self.0.diff(&next)
+        let (before, mut next) = if due.everything {
+            (None, assignments(state, node))
         } else {
-            let (before, mut next) = self.sides(state, node, due);
-            hold(&mut next);
-            before.diff(&next)
+            let (before, next) = self.sides(state, node, due);
+            (Some(before), next)
         };
-        self.0.apply(diff.clone());
+        hold(&mut next);
+        let held = next.tasks.iter().filter(|(id, task)| state.tasks.get(id) != Some(task));
+        self.held = held.map(|(id, _)| *id).collect();
+        let diff = before.as_ref().unwrap_or(&self.all).diff(&next);
+        self.all.apply(diff.clone());
         diff
     }
 
     /// What may have changed, as it was told and as it is now.
     fn sides(&self, state: &State, node: NodeId, due: &Changes) -> (Assignments, Assignments) {
-        let (told, services) = (&self.0, self.services(state, node, due));
+        let told = &self.all;
+        let (mut were, mut are, mut services) = (Tasks::new(), Tasks::new(), self.services(state, node, due));
+        for id in due.tasks.union(&self.held) {
+            let (was, is) = (told.tasks.get(id), state.tasks.get(id).filter(|task| is_at(task, node)));
+            // It may be its service's first one here, or the last.
+            services.extend(was.xor(is).map(|task| task.service));
+            were.extend(was.map(|task| (*id, task.clone())));
+            are.extend(is.map(|task| (*id, task.clone())));
+        }
+        // The node's other tasks are looked at only where these do not tell.
+        let all = || told.tasks.iter().filter(|(id, _)| !were.contains_key(id)).chain(&are);
+        let own = LazyCell::new(|| all().map(|(_, task)| task.service).collect::<BTreeSet<_>>());
+        let is_own = |service: &ServiceId| are.values().any(|task| task.service == *service) || own.contains(service);
         let networks = due.networks.iter().filter_map(|id| state.networks.get(id));
-        let mut next = part(state, node, networks, services.iter().filter_map(|id| state.services.get(id)));
+        let mut next = part(state, node, networks, &services, is_own);
         let mut before = Assignments {
-            tasks: told.tasks.clone(),
             networks: pick(&told.networks, &due.networks),
             endpoints: pick(&told.endpoints, &services),
             ..Assignments::default()
         };
-        let (secrets, configs) = needs(&next.tasks);
-        if !secrets.iter().eq(told.secrets.keys()) || !configs.iter().eq(told.configs.keys()) {
+        if needs(&were) != needs(&are) {
             (before.secrets, before.configs) = (told.secrets.clone(), told.configs.clone());
-            (next.secrets, next.configs) = contents(state, &next.tasks);
+            (next.secrets, next.configs) = contents(state, &all().map(|(id, task)| (*id, task.clone())).collect());
         }
+        drop(own);
+        (before.tasks, next.tasks) = (were, are);
         if due.nodes || !due.networks.is_empty() {
             (before.peers, before.neighbours) = (told.peers.clone(), told.neighbours.clone());
             (next.peers, next.neighbours) = others(state, node);
@@ -66,7 +87,7 @@ impl Told {
     fn services(&self, state: &State, node: NodeId, due: &Changes) -> BTreeSet<ServiceId> {
         let mut services = due.services.clone();
         for id in &due.networks {
-            let told = self.0.networks.get(id).map(|network| &network.name);
+            let told = self.all.networks.get(id).map(|network| &network.name);
             let serves = state.networks.get(id).filter(|network| network.leases.contains_key(&node));
             let now = serves.map(|network| &network.spec.name);
             if let Some(name) = told.xor(now) {

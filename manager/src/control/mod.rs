@@ -117,7 +117,9 @@ fn tasks_of_services<'a>(state: &'a State, services: &[ServiceId], stack: Option
         (services.is_empty() || services.contains(&task.service))
             && (stack.is_none() || service.is_some_and(|service| is_of_stack(service, stack)))
     };
-    state.tasks.values().map(Arc::as_ref).filter(wanted).collect()
+    let mut tasks: Vec<_> = state.tasks.values().map(Arc::as_ref).filter(wanted).collect();
+    tasks.sort_unstable_by_key(|task| task.id);
+    tasks
 }
 
 #[tonic::async_trait]

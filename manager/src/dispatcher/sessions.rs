@@ -96,7 +96,7 @@ impl Sessions {
         let audience = Audience::between(&before, &after);
         progress.concern(&audience, after.version);
         for (node, session) in live.by_node.iter_mut().filter(|(node, _)| audience.has(**node)) {
-            session.due.join(audience.changes());
+            session.due.join(&audience, *node);
             if asks != Some(*node) {
                 session.news.send_replace(());
             }

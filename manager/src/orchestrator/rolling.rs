@@ -146,7 +146,7 @@ impl Hand<'_, '_> {
 
     fn create(&mut self, place: Place, most: TaskState) {
         let task = new_task(self.state, self.service, place, self.ids, self.now, most);
-        self.plan.commands.push(create(self.service, task));
+        self.plan.commands.push(create(self.service, task).sharing(self.plan.commands.last()));
     }
 
     /// The old one ends when the new one serves, or can begin at once.

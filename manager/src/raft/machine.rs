@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -18,17 +19,33 @@ use crate::error::Error;
 
 /// How long a raft snapshot waits for room on a full disk before it is tried again.
 const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
+/// A raft snapshot is put off until the entries since the last one are so many times as large, so that writing the state is a fixed share of
+/// the work however large it grows (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2).
+const EXPANSION: usize = 4;
+/// Bytes of a state that cost too little to count.
+const SMALL: usize = 256 << 10;
 
 pub struct Machine {
     replica: Box<dyn Replica>,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Arc<SnapshotStore>,
+    /// Bytes of the state in the last raft snapshot.
+    size: Arc<AtomicUsize>,
+    /// Bytes of the entries since.
+    logged: usize,
 }
 
 impl Machine {
     pub fn new(replica: Box<dyn Replica>, snapshots: Arc<SnapshotStore>) -> Self {
-        Self { replica, applied: None, membership: StoredMembership::default(), snapshots }
+        Self {
+            replica,
+            applied: None,
+            membership: StoredMembership::default(),
+            snapshots,
+            size: Arc::default(),
+            logged: 0,
+        }
     }
 }
 
@@ -89,6 +106,7 @@ impl RaftStateMachine<Types> for Machine {
             let reply = match entry.payload {
                 Payload::Blank => Reply::Nothing,
                 Payload::Normal(proposal) => {
+                    self.logged = self.logged.saturating_add(proposal.0.len());
                     let applied = self.replica.apply(index, &proposal.0);
                     // An entry that can't be understood is never skipped: this manager stops instead.
                     applied.map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?
@@ -106,9 +124,21 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        let pays = self.logged / EXPANSION + SMALL >= self.size.load(Ordering::Relaxed);
+        if force || pays { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
     async fn get_snapshot_builder(&mut self) -> Builder {
+        let (frozen, size) = (self.replica.freeze(), self.size.clone());
+        let measured = move || {
+            let state = frozen();
+            size.store(state.len(), Ordering::Relaxed);
+            state
+        };
+        self.logged = 0;
         Builder {
-            state: self.replica.freeze(),
+            state: Arc::new(measured),
             applied: self.applied,
             membership: self.membership.clone(),
             snapshots: self.snapshots.clone(),
@@ -123,6 +153,7 @@ impl RaftStateMachine<Types> for Machine {
         if current.is_none_or(|(current, _)| current.last_log_id < meta.last_log_id) {
             self.snapshots.write(meta.last_log_id, &meta.last_membership, &state).map_err(io::Error::other)?;
         }
+        (self.size, self.logged) = (Arc::new(state.len().into()), 0);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         Ok(())

@@ -9,11 +9,14 @@ use api::client::MESSAGE_MAX;
 use api::remote::ClientConfig;
 use api::swarm::RaftMessage;
 use api::swarm::raft_client::RaftClient;
+use futures::Stream;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
@@ -22,7 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::directory::Directory;
-use super::pace::{patience, stands_still};
+use super::pace::{patience, spared, stands_still};
 use super::record;
 use super::snapshot::{CHUNK, SnapshotFile};
 use super::types::{Address, Types, Vote};
@@ -156,6 +159,14 @@ impl RaftNetworkV2<Types> for Peer {
         let call = |mut client: RaftClient<Channel>| async move { client.append(message).await };
         let answer: AppendAnswer = self.call(RPCTypes::AppendEntries, patience, call).await?;
         answer.try_into().map_err(broken)
+    }
+
+    fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
+        stream_append_sequential(self, spared(requests), option)
     }
 
     async fn vote(

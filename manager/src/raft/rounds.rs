@@ -4,14 +4,15 @@
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
+use openraft::async_runtime::AsyncRuntime;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::WriteResult;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
 use super::Reply;
 use super::group::write_error;
 use super::machine::Machine;
+use super::runtime::Runtime;
 use super::types::{Proposal, Types};
 use crate::error::Error;
 
@@ -21,7 +22,7 @@ const MOST: usize = 256;
 const PATIENCE: Duration = Duration::from_millis(10);
 /// Where so many propose at once, those who have just been answered are likely to come again, and are waited for so long (PostgreSQL's
 /// `commit_siblings` and `commit_delay`).
-const SIBLINGS: usize = 5;
+pub const SIBLINGS: usize = 5;
 const DELAY: Duration = Duration::from_millis(2);
 
 type Answer = oneshot::Sender<Result<Reply, Error>>;
@@ -50,12 +51,12 @@ async fn run(raft: openraft::Raft<Types, Machine>, mut waiting: mpsc::Receiver<(
     while waiting.recv_many(&mut round, MOST).await > 0 {
         if expected >= SIBLINGS {
             let gather = async { while round.len() < expected && waiting.recv_many(&mut round, MOST).await > 0 {} };
-            let _ = timeout(DELAY, gather).await;
+            let _ = Runtime::timeout(DELAY, gather).await;
         }
         let count = round.len();
         let (proposals, answers): (Vec<_>, Vec<_>) = round.drain(..).unzip();
         match raft.client_write_many(proposals).await {
-            Ok(results) => drop(timeout(PATIENCE, tokio::spawn(answer(results, answers))).await),
+            Ok(results) => drop(Runtime::timeout(PATIENCE, Runtime::spawn(answer(results, answers))).await),
             Err(fatal) => answer(stream::repeat(fatal).map(Err), answers).await,
         }
         expected = MOST.min(count + waiting.len());

@@ -349,3 +349,42 @@ async fn more_proposals_than_a_round_takes_are_applied_once_and_before_they_are_
     raft.shutdown().await;
     assert!(matches!(raft.propose(Vec::new()).await, Err(Error::Stopped { .. })));
 }
+
+#[tokio::test]
+async fn a_large_state_is_written_again_only_when_the_log_has_outgrown_it() {
+    use openraft::RaftSnapshotBuilder;
+    use openraft::storage::RaftStateMachine;
+
+    let (_dir, _log, mut machine) = Build.build().await.unwrap();
+    let mut due = Vec::new();
+    for index in 1..=8 {
+        let entry = entry(index, vec![b'x'; 1 << 20]);
+        machine.apply(futures::stream::iter([Ok((entry, None))])).await.unwrap();
+        if let Some(mut builder) = machine.try_create_snapshot_builder(false).await {
+            builder.build_snapshot().await.unwrap();
+            due.push(index);
+        }
+    }
+    assert_eq!(due, [1, 4]);
+    assert!(machine.try_create_snapshot_builder(true).await.is_some());
+}
+
+fn entry(index: u64, bytes: Vec<u8>) -> super::types::Entry {
+    let payload = super::types::Payload::Normal(super::types::Proposal(bytes.into()));
+    super::types::Entry { log_id: openraft::testing::log_id::<Types>(1, 1, index), payload }
+}
+
+#[tokio::test]
+async fn under_load_word_of_a_commit_rides_with_the_next_entries_and_the_last_is_told_all_the_same() {
+    use futures::{StreamExt, stream};
+
+    let request = |count: u64| openraft::raft::AppendEntriesRequest::<Types> {
+        vote: super::types::Vote::new(1, 1),
+        prev_log_id: None,
+        entries: (0..count).map(|index| entry(index, Vec::new())).collect(),
+        leader_commit: None,
+    };
+    let requests = stream::iter([1, 0, 9, 0, 8, 7, 0].map(request)).chain(stream::pending());
+    let sent = super::pace::spared(requests).map(|request| request.entries.len()).take(6).collect::<Vec<_>>();
+    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(10), sent).await.unwrap(), [1, 0, 9, 8, 7, 0]);
+}

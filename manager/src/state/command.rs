@@ -22,6 +22,18 @@ pub struct Entry {
     pub commands: Vec<Command>,
 }
 
+impl Command {
+    /// The same; if it makes a task of the same spec as the command before, they have it once.
+    pub(crate) fn sharing(mut self, before: Option<&Self>) -> Self {
+        if let (Self::CreateTask { task, .. }, Some(Self::CreateTask { task: before, .. })) = (&mut self, before)
+            && task.spec == before.spec
+        {
+            task.spec = before.spec.clone();
+        }
+        self
+    }
+}
+
 impl Entry {
     /// What the managers want by themselves.
     pub fn new(now: Timestamp, commands: Vec<Command>) -> Self {

@@ -111,6 +111,26 @@ pub fn of_place(place: Place) -> RangeInclusive<(Place, TaskId)> {
 impl Index {
     pub fn add_task(&mut self, id: TaskId, at: &Position) {
         self.tasks_by_service.entry(at.service).or_default().insert((at.place, id));
+        self.arrive(id, at);
+    }
+
+    pub fn remove_task(&mut self, id: TaskId, at: &Position) {
+        remove(&mut self.tasks_by_service, &at.service, &(at.place, id));
+        self.leave(id, at);
+    }
+
+    pub fn move_task(&mut self, id: TaskId, from: &Position, to: &Position) {
+        if (from.service, from.place) != (to.service, to.place) {
+            self.remove_task(id, from);
+            self.add_task(id, to);
+        } else if from != to {
+            self.leave(id, from);
+            self.arrive(id, to);
+        }
+    }
+
+    /// A task comes to its node, or to those that wait for one.
+    fn arrive(&mut self, id: TaskId, at: &Position) {
         if let Some(node) = at.node {
             let held = self.tasks_by_node.entry(node).or_default();
             held.tasks.insert(id);
@@ -124,8 +144,7 @@ impl Index {
         }
     }
 
-    pub fn remove_task(&mut self, id: TaskId, at: &Position) {
-        remove(&mut self.tasks_by_service, &at.service, &(at.place, id));
+    fn leave(&mut self, id: TaskId, at: &Position) {
         if let Some(node) = at.node
             && let Some(held) = self.tasks_by_node.get_mut(&node)
         {

@@ -4,34 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::Vector;
 use model::{Access, Clients, Cluster, ClusterIdentity, Firewall, Node, NodeState, Note, Service, Task, Timestamp};
 
+use super::recent::Recent;
 use super::{Event, State};
 
-/// How many notes are kept of people, and as many of the managers.
-const KEPT: usize = 1000;
-
-/// The newest notes. What nodes do again and again drives nobody's name out.
+/// The newest notes of people, and as many of the managers. What nodes do again and again drives nobody's name out.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Journal {
-    people: Vector<Arc<Note>>,
-    managers: Vector<Arc<Note>>,
+    people: Recent<Arc<Note>>,
+    managers: Recent<Arc<Note>>,
 }
 
 impl Journal {
     /// Adds a note; the oldest of its kind goes.
     pub fn add(&mut self, note: Note) {
         let notes = if note.by.is_empty() { &mut self.managers } else { &mut self.people };
-        notes.push_back(Arc::new(note));
-        if notes.len() > KEPT {
-            notes.pop_front();
-        }
+        notes.add(Arc::new(note));
     }
 
     /// All of them, the oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
-        let mut notes: Vec<&Note> = self.people.iter().chain(&self.managers).map(Arc::as_ref).collect();
+        let mut notes: Vec<&Note> = self.people.iter().chain(self.managers.iter()).map(Arc::as_ref).collect();
         notes.sort_by_key(|note| note.version);
         notes.into_iter()
     }
@@ -259,6 +253,7 @@ fn identity(old: &ClusterIdentity, new: &ClusterIdentity) -> Vec<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::recent::KEPT;
     use crate::state::{Command, Entry, IdSource, IntentAction, apply};
     use crate::world::{World, node as node_id, replicas, rolling, secret, secret_file, stack};
     use model::{Availability, ClusterSpec, NodeSpec, Protocol};

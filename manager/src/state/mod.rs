@@ -10,7 +10,9 @@ mod ids;
 mod index;
 pub mod invariants;
 mod journal;
+mod recent;
 mod requests;
+mod tasks;
 
 use std::sync::Arc;
 
@@ -20,13 +22,14 @@ use model::{
     SecretId, Service, ServiceId, ServiceSpec, Task, TaskId,
 };
 
-pub use apply::{BRIDGE, Refusal, StackChanges, apply, changed_services};
+pub use apply::{BRIDGE, Refusal, StackChanges, apply, changed_services, successor};
 pub use command::{ApplyStack, Command, Entry, IntentAction, OpenCluster, Recreate, Refound};
 pub use ids::IdSource;
 use index::Index;
 pub use index::{Load, answers_everywhere};
 pub use journal::Journal;
 pub use requests::Requests;
+pub use tasks::Tasks;
 
 /// Everything that managers agree on.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -40,7 +43,7 @@ pub struct State {
     /// Services by id.
     pub services: OrdMap<ServiceId, Service>,
     /// Tasks by id.
-    pub tasks: OrdMap<TaskId, Arc<Task>>,
+    pub tasks: Tasks,
     /// Networks by id.
     pub networks: OrdMap<NetworkId, Network>,
     /// Secrets by id.
@@ -193,7 +196,7 @@ impl State {
             secrets: self.secrets.values().map(|secret| Secret::clone(secret)).collect(),
             configs: self.configs.values().map(|config| Config::clone(config)).collect(),
             services: self.services.values().cloned().collect(),
-            tasks: self.tasks.values().map(|task| Task::clone(task)).collect(),
+            tasks: self.tasks.in_order().cloned().collect(),
             firewall: self.cluster.as_ref().map(|cluster| cluster.firewall.clone()).unwrap_or_default(),
             releases: self.releases.values().flatten().map(|release| Release::clone(release)).collect(),
         }
@@ -231,14 +234,11 @@ impl State {
         if !self.tasks.contains_key(&id) {
             self.share_spec(&mut task);
         }
-        let before = self.tasks.insert(id, Arc::new(task)).map(|before| index::Position::of(&before));
-        if before == Some(at) {
-            return;
+        let before = self.tasks.insert(task).map(|before| index::Position::of(&before));
+        match before {
+            Some(before) => self.index.move_task(id, &before, &at),
+            None => self.index.add_task(id, &at),
         }
-        if let Some(before) = before {
-            self.index.remove_task(id, &before);
-        }
-        self.index.add_task(id, &at);
     }
 
     /// Most tasks of a service have one spec: it is kept once. Those that were made last are at one of the ends.

@@ -1,46 +1,34 @@
 //! Requests whose changes were made: one that is asked again, because its answer was lost, is not carried out a second time.
 
-use imbl::{OrdSet, Vector};
+use super::recent::Recent;
 
-/// How many are remembered. Who asks again does so within seconds.
-const KEPT: usize = 1000;
-
-/// The newest requests, by their numbers.
+/// The newest requests, by their numbers. Who asks again does so within seconds.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Requests {
-    /// The oldest first.
-    in_turn: Vector<u64>,
-    all: OrdSet<u64>,
-}
+pub struct Requests(Recent<u64>);
 
 impl Requests {
     /// Remembers one that is not known yet; the oldest is forgotten. 0 is no request.
     pub fn add(&mut self, number: u64) {
-        if number == 0 || self.all.insert(number).is_some() {
-            return;
-        }
-        self.in_turn.push_back(number);
-        if self.in_turn.len() > KEPT
-            && let Some(oldest) = self.in_turn.pop_front()
-        {
-            self.all.remove(&oldest);
+        if number != 0 {
+            self.0.add(number);
         }
     }
 
     /// Whether it has changed the state.
     pub fn has(&self, number: u64) -> bool {
-        self.all.contains(&number)
+        number != 0 && self.numbers().any(|known| known == number)
     }
 
     /// All of them, the oldest first.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.in_turn.iter().copied()
+        self.0.iter().copied()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::recent::KEPT;
 
     #[test]
     fn the_newest_are_remembered() {

@@ -63,15 +63,17 @@ impl Replica for StateReplica {
     fn apply(&mut self, _index: u64, entry: &[u8]) -> Result<Reply, String> {
         let checked = codec::check_entry(self.level, entry).and_then(|()| codec::decode_entry(entry));
         let entry = checked.map_err(|error| error.to_string())?;
-        let mut next = State::clone(&self.state);
-        Ok(match state::apply(&mut next, &entry) {
-            Ok(events) => {
-                let before = std::mem::replace(&mut self.state, Arc::new(next));
+        let before = self.state.clone();
+        let events = match state::successor(&before, &entry) {
+            Ok(Some((next, events))) => {
+                self.state = Arc::new(next);
                 self.shared.publish(self.state.clone());
-                Reply::Applied(Box::new(Applied { before, after: self.state.clone(), events }))
+                events
             }
-            Err(refusal) => Reply::Refused(refusal),
-        })
+            Ok(None) => Vec::new(),
+            Err(refusal) => return Ok(Reply::Refused(refusal)),
+        };
+        Ok(Reply::Applied(Box::new(Applied { before, after: self.state.clone(), events })))
     }
 
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {

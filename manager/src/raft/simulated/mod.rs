@@ -19,6 +19,8 @@ mod pace;
 mod random;
 #[path = "../record.rs"]
 mod record;
+#[path = "../rounds.rs"]
+mod rounds;
 mod runtime;
 #[path = "../seal.rs"]
 mod seal;

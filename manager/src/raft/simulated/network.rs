@@ -5,20 +5,24 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures::Stream;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
 
 use super::OpenRaft;
-use super::pace::patience;
+use super::pace::{patience, spared};
 use super::random::Random;
 use super::record;
+use super::rounds::Rounds;
 use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::{Address, Types, Vote};
@@ -51,6 +55,7 @@ pub struct State {
 #[derive(Clone)]
 pub struct Member {
     pub raft: OpenRaft,
+    pub rounds: Arc<Rounds>,
     pub snapshots: Arc<SnapshotStore>,
 }
 
@@ -154,6 +159,14 @@ impl RaftNetworkV2<Types> for Peer {
         let request: AppendEntriesRequest<Types> = read(message);
         let answer = |member: Member| async move { member.raft.append_entries(request).await.ok() };
         self.ask(patience, answer).await.map(|answer| read(AppendAnswer::from(answer)))
+    }
+
+    fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
+        stream_append_sequential(self, spared(requests), option)
     }
 
     async fn vote(

@@ -16,6 +16,7 @@ use super::machine::Machine;
 use super::network::{Connector, Member, Network};
 use super::pace::stands_still;
 use super::random::Random;
+use super::rounds::{Rounds, SIBLINGS};
 use super::runtime::Runtime;
 use super::seal::tests::sealer;
 use super::snapshot::SnapshotStore;
@@ -66,7 +67,9 @@ impl Host {
         let connector = Connector { id: self.id, network: network.clone() };
         let config = Arc::new(config.validate().unwrap());
         let raft = OpenRaft::new(self.id, config, connector, log.clone(), machine).await.unwrap();
-        network.state().members.insert(self.id, Member { raft: raft.clone(), snapshots });
+        let (rounds, going) = Rounds::new(raft.clone());
+        Runtime::spawn(going);
+        network.state().members.insert(self.id, Member { raft: raft.clone(), rounds: Arc::new(rounds), snapshots });
         self.on = Some((log, raft, shared));
     }
 
@@ -109,9 +112,12 @@ fn leader(network: &Network) -> Option<OpenRaft> {
     network.state().members.values().map(|member| &member.raft).find(|raft| raft.is_leader()).cloned()
 }
 
+fn proposal(command: Command) -> Proposal {
+    Proposal(codec::encode_entry(&Entry::new(Timestamp(1), vec![command])).into())
+}
+
 async fn write(raft: &OpenRaft, command: Command) -> bool {
-    let entry = codec::encode_entry(&Entry::new(Timestamp(1), vec![command]));
-    let written = Runtime::timeout(Duration::from_secs(1), raft.client_write(Proposal(entry.into()))).await;
+    let written = Runtime::timeout(Duration::from_secs(1), raft.client_write(proposal(command))).await;
     matches!(written, Ok(Ok(response)) if matches!(response.data, Reply::Applied(_)))
 }
 
@@ -123,19 +129,26 @@ fn config(client: u64, count: u64) -> (String, Command) {
     (name, Command::CreateConfig { spec: Box::new(spec), ids })
 }
 
-/// Writes configs, one after the other, and notes those that were acknowledged.
+/// Writes configs, now and then many at once, and notes those that were acknowledged.
 async fn client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<String>>>) {
-    for count in 0u64.. {
+    for first in (0u64..).step_by(SIBLINGS) {
         let pause = network.state().random.millis(5, 60);
         Runtime::sleep(pause).await;
         if network.state().is_quiet {
             return;
         }
         let Some(leader) = leader(&network) else { continue };
-        let (name, command) = config(number, count);
-        if write(&leader, command).await {
-            acknowledged.lock().unwrap().push(name);
-        }
+        let rounds = network.state().members[leader.node_id()].rounds.clone();
+        let together = if network.state().random.chance(10) { SIBLINGS } else { 1 };
+        let (rounds, acknowledged) = (&rounds, &acknowledged);
+        let writes = (first..).take(together).map(|count| async move {
+            let (name, command) = config(number, count);
+            let written = Runtime::timeout(Duration::from_secs(1), rounds.propose(proposal(command))).await;
+            if matches!(written, Ok(Ok(Reply::Applied(_)))) {
+                acknowledged.lock().unwrap().push(name);
+            }
+        });
+        futures::future::join_all(writes).await;
     }
 }
 

@@ -36,7 +36,6 @@ struct Draft<'a> {
     version: u64,
     /// The service of the task that the command before has made, and when that was: none of its tasks is newer.
     newest: Option<(ServiceId, Timestamp)>,
-    original: &'a mut State,
 }
 
 /// Applies an entry: every command, or none; also none if its request was carried out before.
@@ -44,42 +43,44 @@ struct Draft<'a> {
 /// # Errors
 /// The first command that the state refuses; the state is then as it was.
 pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Refusal> {
-    if state.requests.has(entry.request) {
-        return Ok(Vec::new());
+    let Some((next, events)) = successor(state, entry)? else { return Ok(Vec::new()) };
+    *state = next;
+    Ok(events)
+}
+
+/// The state that an entry leads to, and what it has touched; `None` if that is nothing.
+///
+/// # Errors
+/// As [`apply`].
+pub fn successor(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Event>)>, Refusal> {
+    if before.requests.has(entry.request) {
+        return Ok(None);
     }
-    let version = state.version + 1;
     let mut draft = Draft {
-        state: state.clone(),
+        state: before.clone(),
         now: entry.now,
         by: &entry.by,
         events: BTreeSet::new(),
-        version,
+        version: before.version + 1,
         newest: None,
-        original: state,
     };
     for command in &entry.commands {
         draft.command(command)?;
     }
-    let events = draft.finish();
-    if !events.is_empty() {
-        state.requests.add(entry.request);
+    let Draft { mut state, events, version, .. } = draft;
+    if events.is_empty() {
+        return Ok(None);
     }
-    Ok(events)
+    state.version = version;
+    if state.keeps_history() {
+        let notes = journal::notes(before, &state, &events, entry.now, &entry.by);
+        notes.into_iter().for_each(|note| state.journal.add(note));
+    }
+    state.requests.add(entry.request);
+    Ok(Some((state, events.into_iter().collect())))
 }
 
 impl Draft<'_> {
-    fn finish(mut self) -> Vec<Event> {
-        if !self.events.is_empty() {
-            self.state.version = self.version;
-            if self.state.keeps_history() {
-                let notes = journal::notes(self.original, &self.state, &self.events, self.now, self.by);
-                notes.into_iter().for_each(|note| self.state.journal.add(note));
-            }
-            *self.original = self.state;
-        }
-        self.events.into_iter().collect()
-    }
-
     fn command(&mut self, command: &Command) -> Result<(), Refusal> {
         if !matches!(command, Command::CreateTask { .. }) {
             self.newest = None;

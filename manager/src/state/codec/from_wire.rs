@@ -4,10 +4,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use api::{control, log as wire, types};
-use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState, Timestamp};
+use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
-use crate::state::{ApplyStack, Command, Entry, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
+use crate::state::{ApplyStack, Command, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
 
 fn text<T: FromStr>(text: String) -> Result<T, CodecError> {
     text.parse().map_err(|_| CodecError::Text(text.chars().take(100).collect()))
@@ -35,7 +35,7 @@ fn part<W>(part: Option<W>, name: &'static str) -> Result<W, CodecError> {
     Ok(part.ok_or(api::Error::Missing(name))?)
 }
 
-fn check_format(found: u32) -> Result<(), CodecError> {
+pub(super) fn check_format(found: u32) -> Result<(), CodecError> {
     if found == FORMAT { Ok(()) } else { Err(CodecError::Format { found }) }
 }
 
@@ -77,16 +77,6 @@ impl TryFrom<wire::OpenCluster> for OpenCluster {
             availability: availability(number)?,
             data_path_port: u16::try_from(port).map_err(|_| CodecError::Text(port.to_string()))?,
         })
-    }
-}
-
-impl TryFrom<wire::Entry> for Entry {
-    type Error = CodecError;
-
-    fn try_from(wire::Entry { format, now, commands, by, request }: wire::Entry) -> Result<Self, CodecError> {
-        check_format(format)?;
-        let commands: Result<Vec<Command>, CodecError> = commands.into_iter().map(Command::try_from).collect();
-        Ok(Self { now: Timestamp(now), by, request, commands: commands? })
     }
 }
 

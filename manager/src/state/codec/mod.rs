@@ -7,9 +7,10 @@ mod to_wire;
 
 use api::levels::{self, ENTRY, LEVEL, STATE};
 use api::log as wire;
+use model::Timestamp;
 use prost::Message;
 
-use super::{Entry, State};
+use super::{Command, Entry, State};
 
 /// The format that this version writes.
 pub const FORMAT: u32 = 1;
@@ -40,9 +41,28 @@ pub enum CodecError {
     Text(String),
 }
 
+/// [`wire::Entry`] with its commands as bytes. As messages they take kilobytes each, and an entry has thousands: one at a time stays in the
+/// processor's cache.
+#[derive(Message)]
+#[prost(skip_debug)]
+struct Envelope {
+    #[prost(uint32, tag = "1")]
+    format: u32,
+    #[prost(int64, tag = "2")]
+    now: i64,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    commands: Vec<Vec<u8>>,
+    #[prost(string, tag = "4")]
+    by: String,
+    #[prost(fixed64, tag = "5")]
+    request: u64,
+}
+
 /// An entry's bytes.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
-    wire::Entry::from(entry.clone()).encode_to_vec()
+    let Entry { now, by, request, commands } = entry;
+    let commands = commands.iter().map(|command| wire::Command::from(command.clone()).encode_to_vec()).collect();
+    Envelope { format: FORMAT, now: now.0, commands, by: by.clone(), request: *request }.encode_to_vec()
 }
 
 /// The entry of these bytes.
@@ -50,9 +70,20 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// # Errors
 /// What is wrong with them.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
-    let entry = wire::Entry::decode(bytes)?;
-    check(LEVEL, ENTRY, bytes, entry.encoded_len())?;
-    entry.try_into()
+    let envelope = Envelope::decode(bytes)?;
+    check(LEVEL, ENTRY, bytes, envelope.encoded_len())?;
+    let Envelope { format, now, commands: encoded, by, request } = envelope;
+    from_wire::check_format(format)?;
+    let (mut commands, mut is_checked) = (Vec::new(), false);
+    for encoded in &encoded {
+        let command = wire::Command::decode(encoded.as_slice())?;
+        if !is_checked && command.encoded_len() != encoded.len() {
+            check_known(LEVEL, ENTRY, bytes)?;
+            is_checked = true;
+        }
+        commands.push(Command::try_from(command)?.sharing(commands.last()));
+    }
+    Ok(Entry { now: Timestamp(now), by, request, commands })
 }
 
 /// Refuses a message of which a part was dropped: what is understood whole is as long when it is written again.
@@ -60,6 +91,10 @@ fn check(level: u32, message: &str, bytes: &[u8], understood: usize) -> Result<(
     if understood == bytes.len() && level >= LEVEL {
         return Ok(());
     }
+    check_known(level, message, bytes)
+}
+
+fn check_known(level: u32, message: &str, bytes: &[u8]) -> Result<(), CodecError> {
     levels::unknown(level, message, bytes)?.map_or(Ok(()), |what| Err(CodecError::Unknown { what }))
 }
 

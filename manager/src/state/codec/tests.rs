@@ -94,3 +94,13 @@ proptest! {
         let _ = decode_entry(&bytes);
     }
 }
+
+#[test]
+fn an_entry_is_written_as_its_message_is() {
+    let command = crate::state::Command::FinishRotation;
+    let commands = vec![command.clone().into(); 2];
+    let message = wire::Entry { format: FORMAT, now: 7, commands, by: "ann".into(), request: 9 };
+    let entry = Entry { now: model::Timestamp(7), by: "ann".into(), request: 9, commands: vec![command; 2] };
+    assert_eq!(encode_entry(&entry), message.encode_to_vec());
+    assert_eq!(decode_entry(&message.encode_to_vec()).unwrap(), entry);
+}

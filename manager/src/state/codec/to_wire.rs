@@ -6,7 +6,7 @@ use api::{control, log as wire, types};
 use model::{Access, FirewallRule, Task};
 
 use super::FORMAT;
-use crate::state::{ApplyStack, Command, Entry, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
+use crate::state::{ApplyStack, Command, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
@@ -18,12 +18,6 @@ fn ids(source: IdSource) -> Vec<u8> {
 
 fn object(id: impl ToString, seen: u64) -> wire::Object {
     wire::Object { id: id.to_string(), seen }
-}
-
-impl From<Entry> for wire::Entry {
-    fn from(Entry { now, by, request, commands }: Entry) -> Self {
-        Self { format: FORMAT, now: now.0, commands: commands.into_iter().map(Into::into).collect(), by, request }
-    }
 }
 
 impl From<Command> for wire::Command {
@@ -254,7 +248,7 @@ impl From<State> for wire::State {
             cluster: cluster.map(Into::into),
             nodes: nodes.into_iter().map(|(_, node)| node.into()).collect(),
             services: services.into_iter().map(|(_, service)| service.into()).collect(),
-            tasks: tasks.into_iter().map(|(_, task)| Task::clone(&task).into()).collect(),
+            tasks: tasks.in_order().map(|task| Task::clone(task).into()).collect(),
             networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use model::{AttachmentSpec, NetworkMode, NodeId, NodeState, ServiceSpec, Stack, TaskState};
 use proptest::prelude::*;
 
-use crate::assignment::{Audience, Told, assignments};
+use crate::assignment::{Audience, Changes, Told, assignments};
 use crate::state::{Command, IdSource, IntentAction, Recreate, State};
 use crate::world::{
     NET, STACK, World, description, network, node, on, port, replicas, secret, secret_file, service, stack,
@@ -156,7 +156,9 @@ fn tell(before: &State, after: &State, nodes: &mut BTreeMap<NodeId, Told>) {
     let audience = Audience::between(before, after);
     for (node, told) in nodes {
         if audience.has(*node) {
-            told.renew(after, *node, audience.changes(), |_| ());
+            let mut due = Changes::default();
+            due.join(&audience, *node);
+            told.renew(after, *node, &due, |_| ());
         }
         let unknown = told.all().diff(&assignments(after, *node));
         assert!(unknown.is_empty(), "node {node} does not know: {unknown:?}");
