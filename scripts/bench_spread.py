@@ -3,11 +3,17 @@
 import itertools
 import json
 import os
+import shutil
+import socket
+import statistics
+import struct
 import subprocess
 import time
+from pathlib import Path
+from typing import NamedTuple
 
 import bench_engines
-from bench_figures import Failed, ratios, within
+from bench_figures import MIB, Failed, ratios, rounded, timed, within
 from bench_figures import spread as figures
 from bench_pull import image
 from bench_sandbox import busybox
@@ -26,6 +32,36 @@ class Node(bench_engines.Client):
         self.sandbox = sandbox
         self.client = [program]
         self.environment = {**os.environ, "ORCA_HOST": address}
+
+    def sent(self):
+        """Bytes that have left by its link so far."""
+        with socket.socket(socket.AF_UNIX) as daemon:
+            daemon.connect(self.environment["ORCA_HOST"].removeprefix("unix://"))
+            pid, _, _ = struct.unpack("3i", daemon.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        # Fields of proc_pid_net(5): eight of what is received come first.
+        return int(Path(f"/proc/{pid}/net/dev").read_text().split(" eth0:")[1].split()[8])
+
+
+class Work(NamedTuple):
+    """What the whole machine has done, and what the node that has the image has sent."""
+
+    wall_ms: float
+    cpu_ms: float
+    iowait_ms: float
+    written_mib: float
+    source_sent_mib: float
+
+    @classmethod
+    def so_far(cls, source):
+        """Since the machine and the node have started."""
+        ticks = Path("/proc/stat").read_text().split()[1:8]
+        user, nice, system, _, iowait, irq, softirq = (int(count) * 1000 / os.sysconf("SC_CLK_TCK") for count in ticks)
+        written_kib = int(Path("/proc/vmstat").read_text().split("pgpgout")[1].split()[0])
+        return cls(time.perf_counter() * 1000, user + nice + system + irq + softirq, iowait, written_kib / 1024, source.sent() / MIB)
+
+    def since(self, before):
+        """What has been added."""
+        return Work(*(now - then for now, then in zip(self, before)))
 
 
 def cluster(sandbox, orca, program):
@@ -57,7 +93,7 @@ def limit(prompt):
 
 
 def carried(first, others, number):
-    """Milliseconds until a container of the image, whose digest no other run had, has run on each of these nodes."""
+    """The Work until a container of the image, whose digest no other run had, has run on each of these nodes."""
     name = f"spread:{number}"
     directory = first.sandbox.dir / "one"
     directory.mkdir(exist_ok=True)
@@ -66,12 +102,42 @@ def carried(first, others, number):
     first.ask("build", "-q", "-t", name, directory)
     for other in others:
         first.ask("node", "update", "--label-add", f"run{number}=yes", other)
-    begin = time.perf_counter()
+    before = Work.so_far(first)
     flags = ["--mode", "global-job", "--constraint", f"node.labels.run{number}==yes", "--network", "none", "--detach=false", "-q"]
     service = first.ask("service", "create", *flags, "--name", f"run{number}", name, "true").strip()
-    wall = (time.perf_counter() - begin) * 1000
+    work = Work.so_far(first).since(before)
     first.ask("service", "rm", service)
-    return wall
+    return work
+
+
+def copied(first, archive, times):
+    """The Work of cp and tar to keep an archive and its files durably so many times at once: without Orca, network or digests."""
+    top = first.sandbox.dir / "copies"
+    top.mkdir()
+    os.sync()
+    each = 'mkdir "$1" && cp --reflink=never "$0" "$1/blob" && tar -xf "$1/blob" -C "$1" && sync -f "$1"'
+    before = Work.so_far(first)
+    copies = [subprocess.Popen(["sh", "-c", each, archive, top / str(number)]) for number in range(times)]
+    if any([copy.wait() for copy in copies]):
+        raise Failed(f"{archive} could not be copied and unpacked")
+    work = Work.so_far(first).since(before)
+    shutil.rmtree(top)
+    return work
+
+
+def usual(works):
+    """The medians of what lies behind the times."""
+    medians = Work(*map(statistics.median, zip(*works)))._asdict()
+    wall = medians.pop("wall_ms")
+    return {name: rounded(value) for name, value in {**medians, "busy_cores": medians["cpu_ms"] / wall}.items()}
+
+
+def told(to_one, to_four):
+    """The figures of both. `ratio_by_cpu` is what the ratio would be if four kept all cores busy and never waited for anything."""
+    one, four = ([work.wall_ms for work in works] for works in (to_one, to_four))
+    least = statistics.median(work.cpu_ms for work in to_four) / os.cpu_count()
+    why = {"ratio_by_cpu": rounded(least / statistics.median(one)), "one": usual(to_one), "four": usual(to_four)}
+    return {"one_ms": figures(one), "four_ms": figures(four), **ratios(four, one), **why}
 
 
 def names_of_others(first):
@@ -89,7 +155,15 @@ def compared(nodes, others, numbers):
         # One disk has it all.
         for node in nodes[1:]:
             node.ask("image", "prune", "--all", "--force")
-    return {"one_ms": figures(to_one), "four_ms": figures(to_four), **ratios(to_four, to_one)}
+    return told(to_one, to_four)
+
+
+def plainly(first):
+    """The same comparison for cp and tar, with the files of the image."""
+    archive = first.sandbox.dir / "big.tar"
+    timed(["tar", "-cf", archive, "-C", first.sandbox.dir, "big"])
+    turns = [(copied(first, archive, 1), copied(first, archive, NODES - 1)) for _ in range(RUNS)]
+    return told(*zip(*turns))
 
 
 def spread(sandbox, orca, program):
@@ -103,4 +177,5 @@ def spread(sandbox, orca, program):
     others = names_of_others(first)
     shared = compared(nodes, others, numbers)
     limit(prompt)
-    return {"link_mbit": LINK, **compared(nodes, others, numbers), "without_links": shared}
+    linked = compared(nodes, others, numbers)
+    return {"link_mbit": LINK, **linked, "cores": os.cpu_count(), "without_links": shared, "cp_and_tar": plainly(first)}
