@@ -3,6 +3,7 @@
 //! A blob is written to a file in the staging directory, hashed on the way, fsynced, and renamed into place, so a name in
 //! `blobs/` always holds whole, verified content. Reading verifies digest and size again: a disk that lies is found out.
 
+mod behind;
 mod coming;
 mod ingest;
 mod reader;
@@ -20,6 +21,7 @@ pub(crate) use ingest::{Ingested, ingest, ingest_into, measure};
 pub(crate) use reader::VerifiedReader;
 pub(crate) use room::Room;
 
+use self::behind::Behind;
 use self::coming::{Arrivals, Coming};
 use crate::digest::{Digest, Hasher};
 use crate::error::{Error, Result};
@@ -73,7 +75,8 @@ impl ContentStore {
         let path = self.staging.join(format!("blob-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = File::options().write(true).create_new(true).open(&path);
         let file = file.map_err(|error| Error::io("create", path.display(), error))?;
-        Ok(BlobWriter { file, staged: Staged { path }, hasher: Hasher::new(), room: Room::default(), coming: None })
+        let (hasher, room, behind) = (Hasher::new(), Room::default(), Behind::default());
+        Ok(BlobWriter { file, staged: Staged { path }, hasher, room, behind, coming: None })
     }
 
     /// The same for a blob of which is known what it will be: others can have what is here of it already.
@@ -243,6 +246,7 @@ pub struct BlobWriter {
     staged: Staged,
     hasher: Hasher,
     room: Room,
+    behind: Behind,
     coming: Option<Arc<Coming>>,
 }
 
@@ -278,7 +282,7 @@ impl BlobWriter {
 
     /// Makes the content durable and computes its digest.
     pub(crate) fn finish(self) -> Result<StagedBlob> {
-        self.file.sync_all().map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
+        self.behind.finish(&self.file).map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
         let size = self.hasher.size();
         Ok(StagedBlob { staged: self.staged, _coming: self.coming, digest: self.hasher.finish(), size })
     }
@@ -292,6 +296,7 @@ impl Write for BlobWriter {
             // Who reads an archive through this writer would take it for the archive's own error.
             _ => Error::io("write", self.staged.path.display(), error).into(),
         })?;
+        self.behind.wrote(&self.file, count);
         self.hasher.update(&bytes[..count]);
         self.coming.iter().for_each(|coming| coming.grow(self.hasher.size()));
         Ok(count)
