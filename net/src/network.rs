@@ -1,6 +1,7 @@
 //! The whole of a node's network, for the agent.
 
 mod audit;
+mod join;
 mod surroundings;
 
 use std::borrow::Cow;

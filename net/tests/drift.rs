@@ -161,3 +161,29 @@ fn networks_take_over_nothing_that_the_host_has() {
     let rest: std::collections::BTreeSet<String> = rest.iter().map(|(subnet, _)| subnet.to_string()).collect();
     assert_eq!(rest, ["192.0.2.0/24", "192.0.2.1/32", "192.0.2.2/32"].map(str::to_owned).into());
 }
+
+#[test]
+fn who_has_joined_is_served_and_audited_as_the_others() {
+    let mut t = Topology::new();
+    let plan = plan(&mut t);
+    let network = Network::new(key());
+    let (first, others) = plan.attachments.split_at(1);
+    let fewer = NodePlan { attachments: others.to_vec(), ..plan.clone() };
+    let join = || t.on_host(|| network.join(plan.networks.clone(), first.to_vec()));
+    assert!(!join().unwrap(), "nothing is in force");
+    t.on_host(|| network.apply(&fewer).unwrap());
+    assert!(t.run("host", "nft", &["delete", "table", "ip", &key().table()]).status.success());
+    assert!(join().is_err());
+    assert!(!t.on_host(|| net::netlink::has_device(&plan.device(&first[0])).unwrap()), "none without its rules");
+    assert!(t.on_host(|| network.apply(&fewer).unwrap()).table_replaced);
+    t.on_host(|| network.may_have_drifted());
+    assert!(join().unwrap());
+    assert!(!join().unwrap(), "it is there");
+    t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
+    let ask = || t.ask("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80);
+    assert_eq!(ask(), "a 10.1.0.6");
+    let script = format!("ip route delete 10.1.0.5; nft delete element ip {} members {{ 10.1.0.5 }}", key().table());
+    let found: Vec<_> = meddle(&t, &network, &plan, &script).iter().map(|one| one.part).collect();
+    assert_eq!(found, [Part::Route, Part::Filter]);
+    assert_eq!(ask(), "a 10.1.0.6");
+}

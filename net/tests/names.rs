@@ -391,3 +391,25 @@ fn netd_outlives_its_daemon_and_hands_over_to_its_successor() {
     successor.wait().unwrap();
     assert!(t.on_host(|| std::net::TcpListener::bind((HOST, 8080)).is_ok()));
 }
+
+#[test]
+fn further_names_and_askers_are_served_beside_those_before() {
+    let mut t = Topology::new();
+    plan(&mut t);
+    let _ended = Ended(&t);
+    let mut tables = tables(&t);
+    let asker = tables.dns.askers.remove(&container(5)).unwrap();
+    let (id, known) = tables.dns.zones.get_key_value(&asker.networks[0]).unwrap();
+    let mut zone = resolve::Zone::new(known.network.clone(), known.subnet, known.subnet6);
+    zone.add("web", [10, 1, 0, 5].into());
+    let more = resolve::Tables { zones: [(*id, zone)].into(), askers: [(container(5), asker)].into() };
+    block_on(async {
+        let mut client = start(&t).await;
+        client.set_tables(&tables).await.unwrap();
+        assert_eq!(client.add_names(more).await.unwrap(), net::netd::Report::default());
+    });
+    let mut found = dig(&t, "a", "web");
+    found.sort();
+    assert_eq!(found, ["10.1.0.2", "10.1.0.5"]);
+    assert_eq!(dig(&t, "c", "web"), ["10.2.0.9"]);
+}

@@ -506,7 +506,7 @@ pub fn held_addresses(state: &State, but: ContainerId) -> Held {
     for entry in state.entries.values().filter(|entry| entry.record.id != but) {
         let of_it = if entry.has_addresses() { &mut held.used } else { &mut held.kept };
         for attachment in &entry.record.attachments {
-            of_it.entry(attachment.network).or_default().extend(attachment.addresses.iter().copied());
+            of_it.extend(attachment.addresses.iter().map(|address| (attachment.network, *address)));
         }
     }
     held

@@ -8,15 +8,15 @@ use std::time::Duration;
 use model::{ContainerId, PortSpec};
 use net::netd::{Reservation, Tables};
 use net::nft::Passage;
-use net::plan::{Difference, NodePlan, Part};
+use net::plan::{Difference, NetworkPlan, NodePlan, Part};
 
 use tokio::time::Instant;
 
 use super::denied::denied;
 use super::examine::of_connections;
+use super::joining::joining;
 use super::obstacles::stranded;
-use super::plan::Inputs;
-use super::{Networks, plan};
+use super::{Networks, Snapshot, plan};
 use crate::executor::blocking;
 use crate::{Error, Result};
 
@@ -28,6 +28,13 @@ const GLANCE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(3600);
 /// An audit is followed by so many times its own length without one, however much others change.
 const REST: u32 = 100;
+
+/// A plan of which all is in force.
+struct Basis {
+    /// What it was made from.
+    from: Snapshot,
+    networks: Vec<NetworkPlan>,
+}
 
 /// How the last application went.
 #[derive(Debug, Clone, Default)]
@@ -107,7 +114,7 @@ impl Networks {
         // What was wanted before this loop began counts, too.
         wanted.mark_changed();
         let (mut audited, mut glance, mut failed) = (Instant::now(), Instant::now() + GLANCE, false);
-        let mut told = None;
+        let (mut told, mut basis) = (None, None);
         loop {
             let audits = tokio::select! {
                 biased;
@@ -131,7 +138,7 @@ impl Networks {
                 continue;
             }
             let begun = Instant::now();
-            let applied = self.apply(request, audits).await;
+            let applied = self.apply(request, audits, &mut basis).await;
             if audits {
                 audited = Instant::now();
                 glance = audited + (begun.elapsed() * REST).clamp(GLANCE, AUDIT);
@@ -153,29 +160,37 @@ impl Networks {
         }
     }
 
-    async fn apply(self: &Arc<Self>, request: u64, audits: bool) -> Applied {
+    async fn apply(self: &Arc<Self>, request: u64, audits: bool, basis: &mut Option<Basis>) -> Applied {
         let _applying = self.applying.lock().await;
         if self.down.load(Ordering::Acquire) {
             return Applied { request, ..Applied::default() };
         }
+        if let Some(before) = basis.take().filter(|_| !audits)
+            && let Some((after, report)) = self.join(before).await
+        {
+            *basis = Some(after);
+            let mut applied = Applied { request, ..Applied::default() };
+            self.note_report(report, &mut applied);
+            return applied;
+        }
         let networks = self.clone();
         let planned = blocking("planning the node's network", move || {
-            Ok(networks.inputs(|inputs| {
-                let left_out = networks.obstacles(inputs);
-                let inputs = &Inputs { left_out: &left_out, ..*inputs };
-                let mut node_plan = plan::plan(inputs);
-                // One address or port that two claim must not keep everybody else from the network.
-                let (mut containers, denied) = denied(inputs, &node_plan.sift());
-                containers.extend(stranded(inputs));
-                let planned = (node_plan, plan::names(inputs), containers, denied);
-                (left_out, planned)
-            }))
+            let mut from = networks.snapshot();
+            from.left_out = Arc::new(networks.obstacles(&networks.inputs_of(&from)));
+            let inputs = &networks.inputs_of(&from);
+            let mut node_plan = plan::plan(inputs);
+            // One address or port that two claim must not keep everybody else from the network.
+            let (mut containers, denied) = denied(inputs, &node_plan.sift());
+            containers.extend(stranded(inputs));
+            Ok((Arc::new(node_plan), plan::names(inputs), containers, denied, from))
         });
-        let (left_out, (node_plan, names, containers, denied)) = match planned.await {
+        let (node_plan, names, containers, denied, from) = match planned.await {
             Ok(planned) => planned,
             Err(error) => return Applied { request, whole: Some(error.to_string()), ..Applied::default() },
         };
-        self.state().left_out = Arc::new(left_out);
+        self.state().left_out = from.left_out.clone();
+        // What is missing is tried again with every change.
+        let mut is_complete = from.left_out.is_empty() && denied.is_empty();
         self.note_denied(denied);
         let mut applied = Applied { request, containers, ..Applied::default() };
         let (kernel, wanted) = (self.kernel.clone(), node_plan.clone());
@@ -187,6 +202,7 @@ impl Networks {
                 if let Some(passage) = report.passage {
                     self.note_passage(passage);
                 }
+                is_complete &= report.failures.is_empty();
                 for failure in report.failures {
                     note(&mut applied, &node_plan, &failure.item, &failure.error.to_string());
                 }
@@ -197,7 +213,25 @@ impl Networks {
         if applied.whole.is_none() {
             self.tell_netd(Tables::new(names, &node_plan), &mut applied).await;
         }
+        *basis = (is_complete && applied.whole.is_none()).then(|| Basis { from, networks: node_plan.networks.clone() });
         applied
+    }
+
+    /// Brings in the containers that have come, if that is all there is to do. Whatever goes wrong is left to an application of the
+    /// whole, which mends it or tells whom it concerns.
+    async fn join(&self, before: Basis) -> Option<(Basis, net::netd::Report)> {
+        let from = self.snapshot();
+        let (part, names) = joining(&self.inputs_of(&before.from), &before.networks, &self.inputs_of(&from))?;
+        let kernel = self.kernel.clone();
+        let joined = tokio::task::spawn_blocking(move || kernel.join(part.networks, part.attachments)).await;
+        if !matches!(joined, Ok(Ok(true))) {
+            return None;
+        }
+        let mut slot = self.netd.lock().await;
+        let mut client = slot.take()?;
+        let report = client.add_names(names).await.ok()?;
+        *slot = Some(client);
+        Some((Basis { from, networks: before.networks }, report))
     }
 
     fn note_passage(&self, passage: Passage) {
@@ -249,20 +283,21 @@ impl Networks {
             done => done,
         };
         match report {
-            Ok(report) => {
-                for failure in report.containers {
-                    applied.containers.insert(failure.container, failure.message);
-                }
-                let names = report.names.into_iter().map(|what| (Part::Names, what));
-                for (part, what) in report.mended.into_iter().map(|what| (Part::Peer, what)).chain(names) {
-                    self.repairs.note(&Difference { part, what });
-                }
-                self.note_mesh(report.mesh);
-                applied.ports =
-                    report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
-            }
+            Ok(report) => self.note_report(report, applied),
             Err(error) => applied.whole = Some(error.to_string()),
         }
+    }
+
+    fn note_report(&self, report: net::netd::Report, applied: &mut Applied) {
+        for failure in report.containers {
+            applied.containers.insert(failure.container, failure.message);
+        }
+        let names = report.names.into_iter().map(|what| (Part::Names, what));
+        for (part, what) in report.mended.into_iter().map(|what| (Part::Peer, what)).chain(names) {
+            self.repairs.note(&Difference { part, what });
+        }
+        self.note_mesh(report.mesh);
+        applied.ports = report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
     }
 
     async fn set_tables(&self, tables: &Tables) -> Result<net::netd::Report> {

@@ -1,7 +1,7 @@
 //! Addresses of containers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use model::{Assignments, Attached, Attachment, AttachmentSpec, ContainerId, IpSubnet, Link, NetworkId, NodeId};
 use net::plan::Family;
@@ -12,20 +12,20 @@ use super::served::Served;
 use crate::containers::Record;
 use crate::{Error, Result, addresses};
 
-/// Addresses of other containers by network.
+/// Addresses of other containers, each with its network. In no order: a container that keeps its address needs none.
 #[derive(Debug, Default)]
 pub struct Held {
     /// Those that nobody else can have.
-    pub used: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
+    pub used: Vec<(NetworkId, IpAddr)>,
     /// Those of containers that rest: others have them when they ask for them, or none else is left.
-    pub kept: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
+    pub kept: Vec<(NetworkId, IpAddr)>,
 }
 
 impl Networks {
     /// Standalone containers that run on the managers' networks, for other nodes to find.
     pub fn attached(&self) -> Vec<Attached> {
         let state = self.state();
-        let on = |(id, active): (&ContainerId, &Active)| {
+        let on = |(id, active): (&ContainerId, &Arc<Active>)| {
             let attached = |on: &On| Attached {
                 network: on.network,
                 names: [active.name.clone(), id.short()].into_iter().chain(on.aliases.iter().cloned()).collect(),
@@ -51,8 +51,9 @@ impl Networks {
                 "devices of an ipvlan network have the link address of their parent: leave the other out".into(),
             ));
         }
-        let of_network =
-            |all: &BTreeMap<NetworkId, BTreeSet<IpAddr>>| all.get(&network.id).cloned().unwrap_or_default();
+        let of_network = |all: &[(NetworkId, IpAddr)]| -> Vec<IpAddr> {
+            all.iter().filter(|(on, _)| *on == network.id).map(|(_, address)| *address).collect()
+        };
         let (mut used, resting) = (of_network(&held.used), of_network(&held.kept));
         used.extend(network.reserved.iter().copied());
         let assigned = self.assigned();
@@ -126,18 +127,19 @@ pub fn held_elsewhere(assigned: &Assignments, node: NodeId, network: &Served, ad
 fn choose(
     subnet: IpSubnet,
     blocks: &[IpSubnet],
-    (used, resting): (&BTreeSet<IpAddr>, &BTreeSet<IpAddr>),
+    (used, resting): (&[IpAddr], &[IpAddr]),
     fixed: Option<IpAddr>,
     kept: Option<IpAddr>,
 ) -> std::result::Result<IpAddr, addresses::NoAddress> {
     let wanted = fixed.or(kept.filter(|address| !used.contains(address)));
-    let chosen = wanted.map(|_| addresses::choose(&[subnet], blocks, used, wanted));
+    let beside =
+        |others: &[IpAddr], wanted| addresses::choose(&[subnet], blocks, &others.iter().copied().collect(), wanted);
+    let chosen = wanted.map(|address| beside(used.contains(&address).then_some(address).as_slice(), wanted));
     // The subnet may have changed under a container that has no fixed address.
     if let Some(chosen) = chosen.filter(|chosen| chosen.is_ok() || fixed.is_some()) {
         return chosen;
     }
-    let others: BTreeSet<IpAddr> = used.union(resting).copied().collect();
-    addresses::choose(&[subnet], blocks, &others, None).or_else(|_| addresses::choose(&[subnet], blocks, used, None))
+    beside(&[used, resting].concat(), None).or_else(|_| beside(used, None))
 }
 
 #[cfg(test)]
@@ -148,9 +150,9 @@ mod tests {
     fn who_rests_keeps_an_address_until_it_is_wanted() {
         let subnet: IpSubnet = "10.0.0.0/29".parse().unwrap();
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let used = BTreeSet::from([address(1)]);
+        let used = [address(1)];
         let chosen = |resting: std::ops::Range<u8>, fixed: Option<u8>, kept: Option<u8>| {
-            let resting: BTreeSet<IpAddr> = resting.map(address).collect();
+            let resting: Vec<IpAddr> = resting.map(address).collect();
             choose(subnet, &[subnet], (&used, &resting), fixed.map(address), kept.map(address)).ok()
         };
         assert_eq!(chosen(2..6, None, None), Some(address(6)));

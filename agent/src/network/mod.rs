@@ -1,12 +1,14 @@
 //! The node's network: what it should be ([`plan`]), and the one loop that makes it so.
 //!
-//! Every change asks for one more application of the whole; while one runs, all further changes become the next.
+//! Every change asks for one more application; while one runs, all further changes become the next. It is of the whole, unless containers
+//! have come that concern nobody else (`joining`).
 
 mod apply;
 mod attachments;
 mod denied;
 mod examine;
 pub mod ipam;
+mod joining;
 mod mesh;
 mod obstacles;
 mod overlay;
@@ -42,7 +44,7 @@ pub use apply::Applied;
 pub use attachments::Held;
 pub use examine::{Examination, Finding};
 pub use own::{CreateNetwork, NetworkView, bridge_subnet};
-use plan::{Active, Inputs, On, interfaces, ports_clash, service_ports};
+use plan::{Active, Actives, Inputs, On, interfaces, ports_clash, service_ports};
 pub use repairs::Repairs;
 use served::Served;
 
@@ -100,9 +102,18 @@ struct State {
     overlaps: Vec<String>,
     /// What else the plan is made without, in words.
     denied: Vec<String>,
-    active: BTreeMap<ContainerId, Active>,
+    active: Actives,
     /// Namespaces of others that containers share, as of their next or present run.
     shared: BTreeMap<ContainerId, Partner>,
+}
+
+/// What of [`Inputs`] changes, at one moment.
+struct Snapshot {
+    assigned: Arc<Assignments>,
+    own: Arc<BTreeMap<NetworkId, LocalNetwork>>,
+    left_out: Arc<BTreeMap<NetworkId, String>>,
+    active: Actives,
+    mtu: u32,
 }
 
 /// The user namespace that a network namespace belongs to, where it is not the host's.
@@ -353,7 +364,7 @@ impl Networks {
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
         if let Some(active) = self.state().active.get_mut(&record.id) {
-            active.ready = true;
+            Arc::make_mut(active).ready = true;
         }
         if record.attachments.is_empty() {
             return Ok(());
@@ -367,14 +378,14 @@ impl Networks {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
             let mut active = self.active(record, generation);
             active.ready = true;
-            self.state().active.insert(record.id, active);
+            self.state().active.insert(record.id, Arc::new(active));
         }
     }
 
     /// Takes off a container that runs what an earlier daemon was killed over.
     pub async fn shed(&self, record: &Record, generation: u64) {
         let Some(active) = self.state().active.get(&record.id).cloned() else { return };
-        let wanted = active.attachments.into_iter().map(|on| on.interface).collect();
+        let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
         let (key, netns) = (self.key.clone(), self.paths.netns(record.id, generation));
         let done = tokio::task::spawn_blocking(move || net::netlink::shed(&key, &netns, &wanted)).await;
         if let Ok(Err(error)) = done {
@@ -388,7 +399,7 @@ impl Networks {
     /// If the node's names could not be changed.
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
         match self.state().active.get_mut(&id) {
-            Some(active) => active.name = name.into(),
+            Some(active) => Arc::make_mut(active).name = name.into(),
             None => return Ok(()),
         }
         self.apply_now().await.verdict(id, &[])
@@ -447,7 +458,7 @@ impl Networks {
                 return Err(allocated(port, holder));
             }
         }
-        state.active.insert(record.id, active);
+        state.active.insert(record.id, Arc::new(active));
         Ok(())
     }
 
@@ -525,22 +536,21 @@ impl Networks {
         state.assigned = Arc::new(assigned);
     }
 
-    fn inputs<T>(&self, use_them: impl FnOnce(&Inputs<'_>) -> T) -> T {
+    fn snapshot(&self) -> Snapshot {
         let (assigned, own, left_out, active) = {
             let state = self.state();
             (state.assigned.clone(), state.own.clone(), state.left_out.clone(), state.active.clone())
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
-        use_them(&Inputs {
-            mtu,
-            node: self.node,
-            key: &self.key,
-            bridge: &self.bridge,
-            own: &own,
-            assigned: &assigned,
-            left_out: &left_out,
-            active: &active,
-        })
+        Snapshot { assigned, own, left_out, active, mtu }
+    }
+
+    fn inputs_of<'a>(&'a self, Snapshot { assigned, own, left_out, active, mtu }: &'a Snapshot) -> Inputs<'a> {
+        Inputs { mtu: *mtu, node: self.node, key: &self.key, bridge: &self.bridge, own, assigned, left_out, active }
+    }
+
+    fn inputs<T>(&self, use_them: impl FnOnce(&Inputs<'_>) -> T) -> T {
+        use_them(&self.inputs_of(&self.snapshot()))
     }
 }
 

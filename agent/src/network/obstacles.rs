@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use model::{ContainerId, IpSubnet, NetworkAssignment, NetworkId};
 use net::Overlap;
@@ -54,7 +55,7 @@ pub fn beside_own(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
 
 /// What containers are not connected as they are to be, and why.
 pub fn stranded(inputs: &Inputs<'_>) -> BTreeMap<ContainerId, String> {
-    let reason = |(id, active): (&ContainerId, &plan::Active)| {
+    let reason = |(id, active): (&ContainerId, &Arc<plan::Active>)| {
         let reason = active.attachments.iter().find_map(|on| inputs.left_out.get(&on.network))?;
         Some((*id, reason.clone()))
     };

@@ -189,7 +189,7 @@ impl Networks {
             let mut state = self.state();
             let Some(active) = state.active.get_mut(&record.id) else { return Ok(()) };
             wanted.ready = active.ready;
-            std::mem::replace(active, wanted)
+            std::mem::replace(active, wanted.into())
         };
         let applied = self.apply_now().await;
         let done = applied.verdict(record.id, &self.published(record));

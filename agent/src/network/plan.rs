@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use model::{
     Assignments, Attached, Backend, ContainerId, EndpointMode, HostAddress, HostEntry, Link, LocalNetwork, MacAddress,
@@ -17,6 +18,9 @@ use net::resolve::{Asker, Tables, Zone};
 
 use super::BRIDGE;
 use super::served::Served;
+
+/// Containers that have a network namespace now. Copies share them, so that it costs next to nothing to see which have changed.
+pub type Actives = BTreeMap<ContainerId, Arc<Active>>;
 
 /// A container that has a network namespace now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +109,7 @@ pub struct Inputs<'a> {
     /// Networks that cannot be on this node, and why: the rest is planned without them.
     pub left_out: &'a BTreeMap<NetworkId, String>,
     /// Containers with a namespace.
-    pub active: &'a BTreeMap<ContainerId, Active>,
+    pub active: &'a Actives,
     /// Largest packet to another node, in bytes, as far as this one is concerned.
     pub mtu: u32,
 }
@@ -199,7 +203,7 @@ fn mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
     Some(MeshPlan { mesh, foreign: across().filter_map(foreign).collect(), crossing: Crossing::default() })
 }
 
-fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Active) {
+pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Active) {
     let known: Vec<_> = active.attachments.iter().filter(|on| plan.network(on.network).is_some()).collect();
     let way_out = |family| known.iter().position(|on| on.address(family).is_some() && !inputs.is_internal(on.network));
     let ways_out = Family::ALL.map(|family| (family, way_out(family)));
@@ -260,7 +264,7 @@ fn port_key(port: &PortSpec) -> Option<PortKey> {
 
 /// Ports that standalone containers have here, each with the container's name.
 pub fn own_ports<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
-    let keys = |active: &'a Active| {
+    let keys = |active: &'a Arc<Active>| {
         active.ports.iter().filter_map(port_key).map(|key| (key, active.name.as_str())).collect::<Vec<_>>()
     };
     inputs.active.values().filter(|active| active.ready).flat_map(keys).collect()
@@ -285,7 +289,7 @@ pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
 /// Ports that services have on this node, each with whose it is: those of all nodes, and others where a task is.
 pub fn service_ports<'a>(
     assigned: &'a Assignments,
-    active: &BTreeMap<ContainerId, Active>,
+    active: &Actives,
     node: NodeId,
 ) -> impl Iterator<Item = (&'a ServiceEndpoint, &'a PortSpec)> + use<'a> {
     let here: BTreeSet<_> = active.values().filter_map(|active| active.service).collect();
@@ -405,13 +409,7 @@ fn target_on(endpoint: &ServiceEndpoint, backend: &Backend, inputs: &Inputs<'_>,
 
 /// All names of the node, and who may ask for which.
 pub fn names(inputs: &Inputs<'_>) -> Tables {
-    let mut tables = Tables::default();
-    for network in inputs.networks().filter_map(|network| network.plan()) {
-        let mut subnets = network.subnets.iter().map(|side| side.subnet);
-        if let Some(first) = subnets.next() {
-            tables.zones.insert(network.id, Zone::new(network.name, first, subnets.next()));
-        }
-    }
+    let mut tables = nameless(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
     // Where a container was given a service's virtual address, the service's name means its tasks.
     let attachments = inputs.active.values().flat_map(|active| &active.attachments);
     let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
@@ -426,6 +424,23 @@ pub fn names(inputs: &Inputs<'_>) -> Tables {
             zone.set_reverse(address, &format!("{name}.{}", zone.network.clone()));
         }
     }
+    add_containers(&mut tables, inputs);
+    tables
+}
+
+/// The zones of these networks, still without names.
+pub(super) fn nameless(networks: &[NetworkPlan]) -> Tables {
+    let mut tables = Tables::default();
+    for network in networks {
+        let mut subnets = network.subnets.iter().map(|side| side.subnet);
+        if let Some(first) = subnets.next() {
+            tables.zones.insert(network.id, Zone::new(network.name.clone(), first, subnets.next()));
+        }
+    }
+    tables
+}
+
+pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
     for (id, active) in inputs.active {
         for On { network, addresses, aliases, .. } in &active.attachments {
             let Some(zone) = tables.zones.get_mut(network) else { continue };
@@ -443,7 +458,6 @@ pub fn names(inputs: &Inputs<'_>) -> Tables {
             tables.askers.insert(*id, asker(inputs, active));
         }
     }
-    tables
 }
 
 fn asker(inputs: &Inputs<'_>, active: &Active) -> Asker {

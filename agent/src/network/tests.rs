@@ -35,7 +35,7 @@ fn address(n: u8, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, n, 0, last)
 }
 
-fn active(name: &str, networks: &[(u8, u8)]) -> Active {
+pub(super) fn active(name: &str, networks: &[(u8, u8)]) -> Active {
     let devices = interfaces(&vec![None; networks.len()]);
     let attach = |((n, last), interface): (&(u8, u8), String)| On {
         network: NetworkId::from_random((*n).into()),
@@ -61,7 +61,7 @@ fn active(name: &str, networks: &[(u8, u8)]) -> Active {
     }
 }
 
-fn port(published: u16, mode: PublishMode) -> PortSpec {
+pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec { published: Some(published), target: 80, mode, ..PortSpec::default() }
 }
 
@@ -78,7 +78,7 @@ fn backend(n: u8, node: u8, last: u8, serves: bool) -> Backend {
     }
 }
 
-fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
+pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
     let vips = if mode == EndpointMode::Vip { vec![IpAddr::from(address(1, 2))] } else { Vec::new() };
     ServiceEndpoint {
         service: ServiceId::from_random(1),
@@ -102,7 +102,7 @@ fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
 }
 
 /// Network 1 is open, network 2 internal; one standalone container on both, and the service's.
-fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: impl Fn(&Inputs<'_>) -> T) -> T {
+pub(super) fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: impl Fn(&Inputs<'_>) -> T) -> T {
     let node = NodeId::from_random(1);
     let networks = [network(1, false), network(2, true)];
     let assigned = Assignments {
@@ -111,7 +111,7 @@ fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: impl Fn(&Inpu
         ..Assignments::default()
     };
     container.ready = true;
-    let active = BTreeMap::from([(ContainerId::from_random([9; 32]), container)]);
+    let active = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
     let bridge = network(200, false);
     let (key, own) = (NodeKey::of(node), BTreeMap::new());
     let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
@@ -186,7 +186,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     };
     // Neither the managers' word that one runs nor the balancers' is waited for.
     let of_service = |last| Active { service: Some(ServiceId::from_random(1)), ..active("web", &[(1, last)]) };
-    let active = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last))).into();
+    let active = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
     let look = |assigned: &Assignments| {
         let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
         plan(&Inputs { node, key: &key, bridge: &bridge, own, assigned, left_out, active, mtu })
@@ -268,7 +268,8 @@ fn each_family_has_its_own_way_out_targets_and_names() {
             }
             assigned.networks.insert(network.id, network);
         }
-        let active = BTreeMap::from([(ContainerId::from_random([9; 32]), Active { ready: true, ..tool.clone() })]);
+        let active =
+            BTreeMap::from([(ContainerId::from_random([9; 32]), Active { ready: true, ..tool.clone() }.into())]);
         let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
         let inputs = Inputs { node, key: &key, bridge: &bridge, own, assigned: &assigned, left_out, active, mtu };
         let tables = names(&inputs);

@@ -86,6 +86,11 @@ impl Shared {
         *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
     }
 
+    /// Adds to the tables; they are copied only if a question is being answered just now.
+    pub(crate) fn add_names(&self, names: Tables) {
+        Arc::make_mut(&mut self.tables.write().unwrap_or_else(PoisonError::into_inner)).extend(names);
+    }
+
     /// Says where names that no table knows are asked for.
     pub fn set_servers(&self, servers: Vec<SocketAddr>) {
         *self.servers.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(servers);

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::SOCKET;
 use super::protocol::{self, Reply, Report, Request, Tables, VERSION};
-use crate::Error;
 use crate::peers::{Lengths, PeerState};
+use crate::{Error, resolve};
 
 /// How long netd has for an answer; a thousand containers' sockets take it about 200 ms.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -103,6 +103,16 @@ impl Client {
             Some(names) => Request::AddNames(Box::new(names)),
             None => Request::SetTables(Box::new(tables.clone())),
         };
+        self.tell(request, told).await
+    }
+
+    /// Adds names to the tables that this connection has told; a name that is there means the further addresses, too.
+    pub async fn add_names(&mut self, names: resolve::Tables) -> Result<Report, Error> {
+        let told = self.told.take().ok_or_else(|| Error::NetdMessage { reason: "names before tables".into() })?;
+        self.tell(Request::AddNames(Box::new(names.beside(&told.dns))), Some(told)).await
+    }
+
+    async fn tell(&mut self, request: Request, told: Option<Tables>) -> Result<Report, Error> {
         let report = match self.ask(&request).await? {
             Reply::Report(report) => report,
             other => return Err(unexpected(&other)),

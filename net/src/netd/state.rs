@@ -75,16 +75,32 @@ impl State {
 
     /// Follows new tables: what is gone is closed, what is new is opened, and what fails is reported by itself.
     pub(super) fn set_tables(&mut self, tables: Tables) -> Report {
-        let mut report = Report::default();
-        self.shared.set_servers(host_servers());
+        let moved = self.moved(&tables.dns);
         self.shared.set_tables(Arc::new(tables.dns.clone()));
         self.servers.retain(|container, _| tables.dns.askers.contains_key(container));
-        for (&container, asker) in &tables.dns.askers {
-            // Where nothing has changed nothing is looked at: with every container all others would be.
-            let is_same = self.tables.dns.askers.get(&container).is_some_and(|known| known.netns == asker.netns);
-            if is_same && self.servers.get(&container).is_some_and(|server| !server.task.is_finished()) {
-                continue;
-            }
+        self.tables = Arc::new(tables);
+        self.follow(&moved)
+    }
+
+    /// Those of these askers that are new, or whose namespace is at another place.
+    fn moved(&self, names: &resolve::Tables) -> BTreeSet<ContainerId> {
+        let known = |container| self.tables.dns.askers.get(container).map(|known| &known.netns);
+        let moved = names.askers.iter().filter(|(container, asker)| known(*container) != Some(&asker.netns));
+        moved.map(|(container, _)| *container).collect()
+    }
+
+    /// Opens what the tables want and is not open.
+    fn follow(&mut self, moved: &BTreeSet<ContainerId>) -> Report {
+        let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
+        self.shared.set_servers(host_servers());
+        // Where nothing has changed nothing is looked at: with every container all others would be. Each server is an asker's.
+        let mut servers = self.servers.iter().peekable();
+        let is_due = |(container, _): &(&ContainerId, _)| {
+            let server = servers.next_if(|(served, _)| served == container);
+            server.is_none_or(|(_, server)| server.task.is_finished()) || moved.contains(container)
+        };
+        let due: Vec<_> = tables.dns.askers.iter().filter(is_due).collect();
+        for (&container, asker) in due {
             if let Err(error) = self.ensure_server(container, &asker.netns) {
                 report.containers.push(ContainerFailure { container, message: error.to_string() });
             }
@@ -114,7 +130,6 @@ impl State {
         }
         (report.mesh, report.mended) = self.follow_mesh(tables.mesh.as_ref());
         report.names = std::mem::take(&mut self.mended);
-        self.tables = Arc::new(tables);
         report
     }
 
@@ -143,9 +158,10 @@ impl State {
 
     /// Follows the tables before with further names.
     pub(super) fn add_names(&mut self, names: resolve::Tables) -> Report {
-        let mut tables = Tables::clone(&self.tables);
-        tables.dns.extend(names);
-        self.set_tables(tables)
+        let moved = self.moved(&names);
+        self.shared.add_names(names.clone());
+        Arc::make_mut(&mut self.tables).dns.extend(names);
+        self.follow(&moved)
     }
 
     /// Has the mesh carried as it should be; where there is to be one, tells how it stands, and what others had changed of it.

@@ -34,6 +34,7 @@ pub use watch::Watch;
 use observe::addresses_of;
 
 use std::net::IpAddr;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use model::IpSubnet;
@@ -149,10 +150,14 @@ pub fn has_ipv6() -> bool {
 /// Writes a kernel parameter of the calling thread's network namespace, unless it has that value.
 pub(crate) fn sysctl(name: &str, value: &str) -> Result<(), Error> {
     let path = Path::new("/proc/sys").join(name);
-    if std::fs::read_to_string(&path).is_ok_and(|current| current.trim() == value) {
+    // Opened once where it can be: the kernel looks for the name among those of all network namespaces.
+    let file = std::fs::File::options().read(true).write(true).open(&path).ok();
+    let current = file.as_ref().map_or_else(|| std::fs::read_to_string(&path), std::io::read_to_string);
+    if current.is_ok_and(|current| current.trim() == value) {
         return Ok(());
     }
-    std::fs::write(&path, value).map_err(|source| Error::File { step: "write", path, source })
+    let written = file.map_or_else(|| std::fs::write(&path, value), |file| file.write_all_at(value.as_bytes(), 0));
+    written.map_err(|source| Error::File { step: "write", path, source })
 }
 
 /// As [`sysctl`], where the kernel may lack the parameter (IPv6 can be compiled out or disabled at boot).

@@ -55,6 +55,14 @@ impl Observed {
             down: BTreeSet::new(),
         }
     }
+
+    /// Takes in further containers on networks that are there.
+    pub(crate) fn add(&mut self, part: &NodePlan) {
+        let (at, ports) = places(part);
+        self.devices.extend(devices(part).0);
+        self.at.extend(at);
+        self.ports.extend(ports);
+    }
 }
 
 /// One change to devices, addresses or routes. Carrying one out twice does no harm.

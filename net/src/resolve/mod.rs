@@ -41,6 +41,17 @@ impl Tables {
         Some(Self { zones, askers: beyond(&self.askers, &before.askers)? }).filter(|_| has_all)
     }
 
+    /// These names, each also with the addresses that it has in other tables: so they [extend](Self::extend) those, and take nothing away.
+    #[must_use]
+    pub fn beside(mut self, others: &Self) -> Self {
+        for (id, zone) in &mut self.zones {
+            let Some(known) = others.zones.get(id) else { continue };
+            zone.names.iter_mut().for_each(|(name, all)| all.extend(known.names.get(name).into_iter().flatten()));
+            zone.names6.iter_mut().for_each(|(name, all)| all.extend(known.names6.get(name).into_iter().flatten()));
+        }
+        self
+    }
+
     /// Takes in what others have [more](Self::beyond).
     pub fn extend(&mut self, more: Self) {
         for (id, zone) in more.zones {

@@ -33,6 +33,32 @@ impl Ruleset {
         }
         Some(changes)
     }
+
+    /// The elements that another table has and this one lacks; `None` where a set cannot take them as it is.
+    pub(crate) fn lacks<'a>(&self, part: &'a Self) -> Option<Vec<SetDelta<'a>>> {
+        let mut changes = Vec::new();
+        for more in part.sets.iter().filter(|more| !more.elements.is_empty()) {
+            let set = self.set(&more.name)?;
+            let added: Vec<_> = more.elements.iter().filter(|new| set.elements.binary_search(new).is_err()).collect();
+            if added.is_empty() {
+                continue;
+            }
+            if set.key.contains(&Type::Prefix) || set.elements.len() + added.len() > set.capacity as usize {
+                return None;
+            }
+            changes.push(SetDelta { set: &more.name, removed: Vec::new(), added });
+        }
+        Some(changes)
+    }
+
+    /// Takes in what it [lacks](Self::lacks).
+    pub(crate) fn add(&mut self, changes: &[SetDelta<'_>]) {
+        for Set { name, elements, .. } in &mut self.sets {
+            for &new in changes.iter().filter(|change| change.set == name).flat_map(|change| &change.added) {
+                elements.insert(elements.partition_point(|known| known < new), new.clone());
+            }
+        }
+    }
 }
 
 impl Set {

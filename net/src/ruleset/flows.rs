@@ -67,6 +67,17 @@ impl FlowGuards {
         }
     }
 
+    /// Whether an address is a container's, a task's or a virtual one.
+    pub(crate) fn knows(&self, address: &IpAddr) -> bool {
+        self.vips.contains_key(address)
+            || [&self.here, &self.followed, &self.lost].iter().any(|all| all.contains(address))
+    }
+
+    /// Takes in further containers here, whose addresses it did not [know](Self::knows).
+    pub(crate) fn add(&mut self, part: &NodePlan) {
+        self.here.extend(part.attachments.iter().flat_map(|on| &on.addresses));
+    }
+
     /// Whether nothing is guarded.
     pub fn is_empty(&self) -> bool {
         self.vips.is_empty() && self.ports.is_empty()

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{Backend, ContainerId, EndpointNetwork, Health, PortSpec, Protocol, ServiceEndpoint, ServiceId, TaskId};
+use model::{Backend, EndpointNetwork, Health, PortSpec, Protocol, ServiceEndpoint, ServiceId, TaskId};
 use net::netlink::{self, netns};
 use net::plan::{Family, NodePlan};
 use net::probe::{self, Echo};
@@ -132,7 +132,7 @@ fn prepare(
     endpoint: &ServiceEndpoint,
     on: &EndpointNetwork,
     node: model::NodeId,
-    active: &BTreeMap<ContainerId, Active>,
+    active: &plan::Actives,
     plan: &NodePlan,
     tables: &Tables,
 ) -> Option<Plan> {

@@ -1,0 +1,135 @@
+//! What further containers add to a plan and its names, where they change nothing that is there. Pure.
+
+use std::net::IpAddr;
+
+use net::plan::{NetworkPlan, NodePlan};
+use net::resolve::Tables;
+
+use super::plan::{Active, Actives, Inputs, add_containers, attach, nameless};
+
+/// The containers that have come since a plan was made that has these networks: on their networks, and their names. `None` unless that is
+/// all that has changed.
+pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) -> Option<(NodePlan, Tables)> {
+    let Inputs { node: _, key: _, bridge: _, own, assigned, left_out, active, mtu } = *before;
+    // These two are large, and replaced when they change.
+    let is_same = std::ptr::eq(own, now.own) && std::ptr::eq(assigned, now.assigned);
+    if !is_same || (left_out, mtu) != (now.left_out, now.mtu) {
+        return None;
+    }
+    // Who asks though nothing has changed has a reason to have the whole looked at.
+    let come = come(active, now.active).filter(|come| !come.is_empty())?;
+    let mut part = NodePlan::empty(now.key.clone());
+    for (id, active) in &come {
+        // Balancers lead to these.
+        if active.service.is_some() || !active.ports.is_empty() {
+            return None;
+        }
+        for on in &active.attachments {
+            if !on.addresses.iter().all(|address| has_one_owner(now, address)) {
+                return None;
+            }
+            if part.network(on.network).is_none() {
+                part.networks.push(networks.iter().find(|network| network.id == on.network)?.clone());
+            }
+        }
+        if active.ready {
+            attach(&mut part, now, *id, active);
+        }
+    }
+    let mut names = nameless(&part.networks);
+    add_containers(&mut names, &Inputs { active: &come, ..*now });
+    Some((part, names))
+}
+
+/// Those that are new, or have become ready; `None` if one has gone, or has changed in another way.
+fn come(before: &Actives, now: &Actives) -> Option<Actives> {
+    let (mut known, mut come) = (before.iter().peekable(), Actives::new());
+    for (id, active) in now {
+        match known.next_if(|(other, _)| *other == id) {
+            Some((_, was)) if was == active => {}
+            Some((_, was)) if **active != (Active { ready: true, ..Active::clone(was) }) => return None,
+            _ => drop(come.insert(*id, active.clone())),
+        }
+    }
+    known.next().is_none().then_some(come)
+}
+
+/// Whether a container's address is neither another one's nor a service's.
+fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
+    let attachments = inputs.active.values().flat_map(|active| &active.attachments);
+    let mut services = inputs.assigned.endpoints.values();
+    attachments.filter(|on| on.addresses.contains(address)).count() == 1
+        && !services.any(|of| of.lost.contains(address) || of.networks.iter().any(|on| on.vips.contains(address)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::{ContainerId, EndpointMode, PublishMode};
+    use proptest::prelude::*;
+
+    use super::super::plan::{names, plan};
+    use super::super::tests::{active, endpoint, port, with};
+    use super::*;
+
+    /// Whether they join; if so, the sum is what is planned from the whole.
+    fn joins(before: &Inputs<'_>, now: &Inputs<'_>) -> bool {
+        let (mut sum, mut all_names) = (plan(before), names(before));
+        let Some((part, more)) = joining(before, &sum.networks, now) else { return false };
+        sum.attachments.extend(part.attachments);
+        sum.attachments.sort_by_key(|on| on.container);
+        all_names.extend(more.beside(&all_names));
+        assert_eq!((sum, all_names), (plan(now), names(now)));
+        true
+    }
+
+    #[test]
+    fn a_container_joins_unless_more_has_changed() {
+        with(endpoint(EndpointMode::Vip, vec![]), active("tool", &[(1, 70)]), |before| {
+            let [coming, ready] = [false, true].map(|ready| {
+                let mut all = before.active.clone();
+                all.insert(ContainerId::from_random([1; 32]), Active { ready, ..active("new", &[(1, 71)]) }.into());
+                all
+            });
+            let [coming, now] = [&coming, &ready].map(|active| Inputs { active, ..*before });
+            assert!(joins(before, &now) && joins(before, &coming) && joins(&coming, &now));
+            assert!(!joins(&now, before) && !joins(&now, &coming));
+            assert!(!joins(before, &Inputs { mtu: 1300, ..now }));
+            assert!(!joins(before, &Inputs { assigned: &model::Assignments::default(), ..now }));
+        });
+    }
+
+    fn container() -> impl Strategy<Value = Active> {
+        use proptest::sample::select;
+        // Among them names and addresses of the service and its tasks, the node's own network and one that there is not.
+        let on = (select(vec![1u8, 1, 1, 1, 2, 2, 200, 7]), prop_oneof![1 => Just(2u8), 9 => 65u8..80]);
+        (select(vec!["a", "b", "web"]), proptest::collection::vec(on, 0..3), 0u8..10).prop_map(|(name, on, kind)| {
+            let ports = if kind == 0 { vec![port(80, PublishMode::Host)] } else { Vec::new() };
+            Active { ready: kind < 7, ports, ..active(name, &on) }
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn who_joins_adds_up_to_the_whole(steps in proptest::collection::vec((0u8..8, 0u8..6, container()), 1..16), at_once in 1usize..3) {
+            let mut service = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
+            service.lost.push([10, 1, 0, 75].into());
+            with(service, active("tool", &[(1, 70)]), |inputs| {
+                let mut now = inputs.active.clone();
+                for steps in steps.chunks(at_once) {
+                    let before = now.clone();
+                    for (c, kind, container) in steps {
+                        let id = ContainerId::from_random([*c; 32]);
+                        match (kind, now.get_mut(&id)) {
+                            (0, _) => drop(now.remove(&id)),
+                            (1..4, Some(known)) => Arc::make_mut(known).ready = true,
+                            _ => drop(now.insert(id, container.clone().into())),
+                        }
+                    }
+                    joins(&Inputs { active: &before, ..*inputs }, &Inputs { active: &now, ..*inputs });
+                }
+            });
+        }
+    }
+}
