@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use agent::bypass::Offer;
 use api::client::{Endpoint, Guard, Guarded};
 use api::control::control_client::ControlClient;
 use api::daemon::daemon_client::DaemonClient;
@@ -129,6 +130,14 @@ impl Client {
     /// The variables of proxies that Docker's `config.json` has for containers of this daemon.
     pub fn proxies(&self) -> Vec<(String, String)> {
         DockerConfig::read().proxies(&self.address)
+    }
+
+    /// Pipes for an exec, if the node that answers is on this machine.
+    pub async fn pipes(&self) -> Option<Offer> {
+        match Endpoint::parse(&self.address).ok()? {
+            Endpoint::Unix(socket) if self.node_meant.is_none() => Offer::fetch(&socket).await,
+            _ => None,
+        }
     }
 
     /// The other node that answers, if any.

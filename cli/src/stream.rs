@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use agent::bypass;
 use api::node::{StreamOutput, TerminalSize, stream_output::Output};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
@@ -74,10 +75,11 @@ const CHUNK: usize = 256 * 1024;
 /// nothing goes to the container either.
 const PIPE_SIZE: usize = 1 << 20;
 
-/// Copies what comes to standard output and error until it ends, and feeds `inputs` meanwhile.
+/// Copies what comes to standard output and error until it ends, and feeds `inputs` meanwhile. `pipes`: for input and output that go past the daemon.
 pub async fn join<T: From<Input> + Send + 'static>(
-    mut outputs: Streaming<StreamOutput>,
+    outputs: Streaming<StreamOutput>,
     inputs: mpsc::Sender<T>,
+    pipes: Option<(OwnedFd, bypass::Output)>,
     options: Options,
 ) -> Result<End> {
     let _raw =
@@ -85,7 +87,10 @@ pub async fn join<T: From<Input> + Send + 'static>(
     keep_buffers();
     let (detach, mut detached) = mpsc::channel::<()>(1);
     let mut feeders = Vec::new();
-    if options.stdin {
+    let (input, first) = pipes.unzip();
+    if let Some(pipe) = input.filter(|_| options.stdin) {
+        feed_pipe(inputs.downgrade(), pipe.into());
+    } else if options.stdin {
         feed_stdin(inputs.downgrade(), options.detach.filter(|_| options.tty).zip(Some(detach.clone())));
     }
     if options.tty {
@@ -94,16 +99,12 @@ pub async fn join<T: From<Input> + Send + 'static>(
     let (request, mut requests) = mpsc::channel::<()>(ENOUGH.into());
     let _signals = options.signals.then(|| feed_signals(&inputs, &request, options.tty));
     let mut asked = 0;
-    let mut sink = Sink::open(options.stdout, options.stderr)?;
+    let mut shown = std::pin::pin!(Sink::open(options.stdout, options.stderr)?.show(first, outputs));
     // Held here, so that the container's input ends only when `feed_stdin` says so.
     let _inputs = inputs;
     let end = loop {
         tokio::select! {
-            message = outputs.message() => match message? {
-                None => break End::OutputEnded,
-                Some(StreamOutput { output: Some(Output::ExitCode(code)) }) => break End::Exited(code),
-                Some(output) => sink.write(output)?,
-            },
+            end = &mut shown => break end?,
             Some(()) = detached.recv() => break End::Detached,
             Some(()) = requests.recv() => {
                 asked += 1;
@@ -153,14 +154,22 @@ impl Sink {
         })
     }
 
-    fn write(&mut self, output: StreamOutput) -> Result<()> {
-        let (file, bytes) = match output.output {
-            Some(Output::Stdout(bytes)) => (&mut self.stdout, bytes),
-            Some(Output::Stderr(bytes)) => (&mut self.stderr, bytes),
-            Some(Output::ExitCode(_) | Output::Started(_)) | None => return Ok(()),
-        };
-        let written = file.as_mut().map_or(Ok(()), |file| file.write_all(&bytes));
-        written.map_err(|source| Error::Terminal { action: "write the container's output", source })
+    async fn show(self, first: Option<bypass::Output>, mut rest: Streaming<StreamOutput>) -> Result<End> {
+        let error = |source| Error::Terminal { action: "write the container's output", source };
+        let (stdout, stderr) = (self.stdout.as_ref(), self.stderr.as_ref());
+        let write = |file: Option<&File>, bytes: &[u8]| file.map_or(Ok(()), |mut file| file.write_all(bytes));
+        if let Some(first) = first {
+            first.follow(stdout, stderr).await.map_err(error)?;
+        }
+        while let Some(message) = rest.message().await? {
+            match message.output {
+                Some(Output::Stdout(bytes)) => write(stdout, &bytes).map_err(error)?,
+                Some(Output::Stderr(bytes)) => write(stderr, &bytes).map_err(error)?,
+                Some(Output::ExitCode(code)) => return Ok(End::Exited(code)),
+                Some(Output::Started(_)) | None => {}
+            }
+        }
+        Ok(End::OutputEnded)
     }
 }
 
@@ -191,6 +200,21 @@ fn feed_stdin<T: From<Input> + Send + 'static>(
             }
         }
         send(Input::CloseStdin);
+    });
+}
+
+/// As [`feed_stdin`], into the process's own pipe. Copied: by splice(2) it would get a file's pages, and see what is written there later.
+fn feed_pipe<T: Send + 'static>(joined: mpsc::WeakSender<T>, mut pipe: File) {
+    std::thread::spawn(move || {
+        let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
+        while let Some(chunk) = read_some(&stdin).filter(|_| joined.strong_count() > 0) {
+            if chunk.len() >= CHUNK / 4 {
+                // Without the right to, it stays as it is.
+                let _ = fcntl_setpipe_size(&pipe, CHUNK);
+            }
+            // What the process does not want is dropped, and who writes it is not held up.
+            let _ = pipe.write_all(&chunk);
+        }
     });
 }
 

@@ -2,9 +2,10 @@
 //!
 //! - [`clients`]: connections and their buffers · [`requests`]: what clients ask · [`execs`]: processes beside the first
 //! - [`streams`]: input and output · [`ending`]: from the first process's exit to the last byte · [`wake`]: what poll says
-//! - [`lease`]: containers that must not run when no manager hears their node
+//! - [`lease`]: containers that must not run when no manager hears their node · [`bypass`]: output that goes past the daemon
 
 mod backlog;
+mod bypass;
 mod clients;
 mod ending;
 mod execs;

@@ -45,7 +45,8 @@ pub async fn exec(
     let bundle = service.containers().bundle(id);
     let noted = Noted::create(service, id, &start.args)?;
     let own = if tty { environment(&bundle).await } else { Vec::new() };
-    let (session, _) = shim_client::exec(&bundle, exec_request(start, &own)?).await.map_err(Error::from)?;
+    let pipes = service.desk.redeem(&start.pipes_ticket);
+    let (session, _) = shim_client::exec_with(&bundle, exec_request(start, &own)?, pipes).await.map_err(Error::from)?;
     noted.started();
     let (sender, receiver) = mpsc::channel(AHEAD);
     // The channel is new and empty.
@@ -166,7 +167,19 @@ async fn environment(bundle: &Path) -> Vec<String> {
 /// What isn't said (environment, user, directory) is as the container has it, which the shim knows. `own`: its variables, of which a
 /// terminal's type goes before the usual one.
 fn exec_request(start: wire::ExecStart, own: &[String]) -> Result<ExecRequest, Status> {
-    let wire::ExecStart { container: _, args, env, user, working_dir, tty, stdin, privileged, detach, size } = start;
+    let wire::ExecStart {
+        container: _,
+        args,
+        env,
+        user,
+        working_dir,
+        tty,
+        stdin,
+        privileged,
+        detach,
+        size,
+        pipes_ticket: _,
+    } = start;
     if args.first().is_none_or(String::is_empty) {
         return Err(Status::invalid_argument("no command specified"));
     }

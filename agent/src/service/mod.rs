@@ -42,6 +42,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Error;
+use crate::bypass::Desk;
 use crate::containers::Containers;
 use crate::network::Networks;
 
@@ -72,12 +73,18 @@ pub struct NodeParts {
 pub struct NodeService {
     parts: Arc<NodeParts>,
     execs: Arc<exec::Execs>,
+    desk: Arc<Desk>,
 }
 
 impl NodeService {
     /// A server over these parts.
     pub fn new(parts: NodeParts) -> Self {
-        Self { parts: Arc::new(parts), execs: Arc::default() }
+        Self { parts: Arc::new(parts), execs: Arc::default(), desk: Arc::default() }
+    }
+
+    /// Where clients of this machine get pipes for their execs.
+    pub fn desk(&self) -> Arc<Desk> {
+        self.desk.clone()
     }
 
     /// As what tonic routes to, with the message bound that clients have too.

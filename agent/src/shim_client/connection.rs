@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::UnixStream;
 
 use super::error::{Result, ShimClientError};
+use crate::bypass::{self, Ends};
 
 /// Sent in one frame.
 const CHUNK: usize = 256 * 1024;
@@ -46,15 +47,31 @@ pub(super) struct Writer {
 
 /// Connects to the shim of `bundle` and says hello.
 pub(super) async fn connect(bundle: &Path) -> Result<(Reader, Writer)> {
-    let stream = open(bundle).await?;
+    connect_with(bundle, None).await
+}
+
+/// As [`connect`]; `pipes` go with the hello.
+pub(super) async fn connect_with(bundle: &Path, pipes: Option<Ends>) -> Result<(Reader, Writer)> {
+    let mut stream = open(bundle).await?;
+    let said = say_hello(&mut stream, pipes).await;
+    said.map_err(|source| ShimClientError::Io { action: "write to", bundle: bundle.into(), source })?;
     // Unlike the stream's own halves these don't shut the connection down when only one of them is dropped.
     let (reading, writing) = tokio::io::split(stream);
     let mut reader = Reader { half: reading, bundle: bundle.into(), buffer: BytesMut::new() };
-    let mut writer = Writer { half: writing, bundle: bundle.into() };
-    writer.request(&Request::Hello { version: PROTOCOL_VERSION }).await?;
+    let writer = Writer { half: writing, bundle: bundle.into() };
     match reader.reply("hello").await? {
         Reply::Hello { .. } => Ok((reader, writer)),
         other => Err(reader.unexpected("hello", &other)),
+    }
+}
+
+async fn say_hello(stream: &mut UnixStream, pipes: Option<Ends>) -> std::io::Result<()> {
+    let payload = serde_json::to_vec(&Request::Hello { version: PROTOCOL_VERSION })?;
+    let mut hello = Vec::new();
+    frame::encode(Kind::Control, &payload, &mut hello).map_err(std::io::Error::other)?;
+    match pipes {
+        Some(pipes) => bypass::send(stream, &hello, pipes).await,
+        None => stream.write_all(&hello).await,
     }
 }
 

@@ -17,7 +17,7 @@ use model::shim::{ExitRecord, Reply, Request, State, Stats, TerminalSize};
 
 use connection::{Reader, connect};
 pub use error::{Result, ShimClientError};
-pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec};
+pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec, exec_with};
 
 /// For requests that a shim answers at once; a busy machine is allowed for.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use model::shim::{ExecRequest, ExitRecord, Failure, Reply, Request, TerminalSize};
 
-use super::connection::{Incoming, Reader, Writer, connect};
+use super::connection::{Incoming, Reader, Writer, connect, connect_with};
 use super::error::{Result, ShimClientError};
 use super::{REQUEST_TIMEOUT, START_TIMEOUT, within};
+use crate::bypass::Ends;
 
 /// What a stream brings.
 #[derive(Debug, PartialEq, Eq)]
@@ -76,8 +77,16 @@ pub async fn attach(bundle: &Path, stdin: bool) -> Result<Session> {
 /// # Errors
 /// [`ShimClientError::Refused`] with the class that tells the exit code, if it could not be executed.
 pub async fn exec(bundle: &Path, request: ExecRequest) -> Result<(Session, i32)> {
+    exec_with(bundle, request, None).await
+}
+
+/// As [`exec`], with pipes to a client, which the shim may use for input and the first part of the output.
+///
+/// # Errors
+/// As [`exec`].
+pub async fn exec_with(bundle: &Path, request: ExecRequest, pipes: Option<Ends>) -> Result<(Session, i32)> {
     within(bundle, "exec", START_TIMEOUT, async {
-        let (mut reader, mut writer) = connect(bundle).await?;
+        let (mut reader, mut writer) = connect_with(bundle, pipes).await?;
         writer.request(&Request::Exec(request)).await?;
         match reader.reply("exec").await? {
             Reply::ExecStarted { pid } => Ok((Session::new(reader, writer), pid)),

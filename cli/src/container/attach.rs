@@ -109,7 +109,7 @@ pub async fn join(client: &mut Client, start: AttachStart, options: stream::Opti
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
     let exit = tokio::spawn(async move { waiter.wait_container(wait).await });
     let outputs = client.node.attach(ReceiverStream::new(requests)).await?.into_inner();
-    match stream::join(outputs, inputs, options).await? {
+    match stream::join(outputs, inputs, None, options).await? {
         End::Exited(code) => Ok(Some(code)),
         End::Detached => Ok(None),
         End::OutputEnded => match exit.await {

@@ -103,6 +103,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         reason,
     })?;
     let detach = Some(terminal::detach_keys(exec.keys.detach_keys.as_deref())?);
+    let offer = if exec.tty || exec.detach { None } else { client.pipes().await };
     let start = ExecStart {
         container: exec.container,
         args: exec.command,
@@ -114,6 +115,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         privileged: exec.process.privileged,
         detach: exec.detach,
         size: if exec.tty { terminal::size() } else { None },
+        pipes_ticket: offer.as_ref().map(|offer| offer.ticket.to_vec()).unwrap_or_default(),
     };
     let (inputs, requests) = mpsc::channel::<ExecInput>(8);
     // The channel is new and empty.
@@ -122,9 +124,13 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     if exec.detach {
         return Ok(());
     }
+    let pipes = match offer {
+        Some(offer) => offer.taken().await,
+        None => None,
+    };
     let options =
         stream::Options { stdin: exec.stdin, tty: exec.tty, signals: !exec.tty, detach, ..stream::Options::default() };
-    match stream::join(outputs, inputs, options).await? {
+    match stream::join(outputs, inputs, pipes, options).await? {
         End::Exited(0) | End::Detached => Ok(()),
         End::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
         End::OutputEnded => Err(Error::NotConverged("the process went away without an exit code".into())),

@@ -114,9 +114,12 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     }
 
     let reset = Arc::new(Notify::new());
-    let incoming = UnixListenerStream::new(listen(&run_dir.join("orca.sock"), Access::Group)?);
+    let socket = run_dir.join("orca.sock");
+    let desk = listen(&agent::bypass::beside(&socket), Access::Group)?;
+    let incoming = UnixListenerStream::new(listen(&socket, Access::Group)?);
     let incoming = incoming.inspect_ok(api::client::widen);
     let node = node_service(&agent, data_dir, Arc::clone(&reset));
+    tokio::spawn(node.desk().serve(desk));
     let (give_way, mut successors) = mpsc::channel(1);
     let own = DaemonApi::new(program.clone(), cluster.clone(), give_way);
     let answers = Routes::new(node.files_server()).add_service(node.networks_server());

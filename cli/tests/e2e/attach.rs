@@ -1,7 +1,7 @@
 //! Terminals and pipes joined to containers.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
@@ -285,4 +285,25 @@ fn the_last_words_of_an_exec_wait_for_who_reads_late() {
     std::thread::sleep(Duration::from_secs(14));
     let said = String::from_utf8(exec.wait_with_output().unwrap().stderr).unwrap();
     assert!(said.ends_with("the end\n"), "{said}");
+}
+
+#[test]
+fn a_local_exec_reads_from_its_client_and_loses_nothing() {
+    let node = Node::start().with_busybox();
+    node.ok(&["run", "-d", "--name", "box", "--network", "none", "busybox", "sleep", "1000"]);
+    let script = "readlink /proc/self/fd/0 >&2; cat; sleep 1000 & exit 3";
+    let mut exec = node.orca_command(&["exec", "-i", "box", "sh", "-c", script]);
+    let mut exec = exec.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let pipe = BufReader::new(exec.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    let is_it = |fd: &str| {
+        std::fs::read_link(format!("/proc/{}/fd/{fd}", exec.id())).is_ok_and(|to| to.to_str() == Some(&pipe))
+    };
+    assert!((3..256).any(|fd| is_it(&fd.to_string())), "the client has the other end of {pipe}");
+    assert!(!is_it("0"), "which is not its own input");
+    let sent: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_be_bytes).collect();
+    let (mut stdin, bytes) = (exec.stdin.take().unwrap(), sent.clone());
+    std::thread::spawn(move || stdin.write_all(&bytes));
+    let output = exec.wait_with_output().unwrap();
+    assert!(output.stdout == sent, "{} bytes", output.stdout.len());
+    assert_eq!(output.status.code(), Some(3));
 }

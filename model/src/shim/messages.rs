@@ -3,6 +3,8 @@
 //! A client begins with [`Request::Hello`]. Every other request gets exactly one direct reply, in order. [`Request::Exec`]
 //! and [`Request::Attach`] turn the connection into a stream: output frames arrive until [`Reply::ExecExit`] or
 //! [`Reply::Exit`], and `Kill`, `Resize` and `CloseStdin` then concern that stream's process.
+//!
+//! Two descriptors may come with the hello: pipes for the input and output of this connection's exec (ADR 39).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Connections: bounded buffers in both directions, so that a client that doesn't read harms only itself.
 
-use std::io::{IoSlice, Write};
-use std::os::fd::{AsRawFd, RawFd};
+use std::io::{IoSlice, IoSliceMut, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
 use model::shim::Reply;
@@ -9,6 +10,7 @@ use model::shim::frame::{self, HEADER, Kind, MAX_PAYLOAD, SOCKET_BUFFER};
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read, retry_on_intr};
 use rustix::net::sockopt::set_socket_send_buffer_size;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use super::Supervisor;
 use super::backlog::{self, Backlog};
@@ -52,6 +54,8 @@ pub struct Client {
     pub role: Role,
     /// Whether it waits for the exit record.
     pub waits: bool,
+    /// What came with its hello, for the input and the output of its exec.
+    pub pipes: Option<(OwnedFd, OwnedFd)>,
     stream: UnixStream,
     input: Vec<u8>,
     output: Backlog,
@@ -154,12 +158,28 @@ impl Client {
 
     /// Reads what came. `false`: the client is gone.
     pub fn fill(&mut self) -> bool {
-        // Not cleared before: that would cost as much as the reading.
-        self.input.reserve(INPUT_CHUNK - self.input.len() % INPUT_CHUNK);
-        match retry_on_intr(|| read(&self.stream, spare_capacity(&mut self.input))) {
+        match retry_on_intr(|| if self.role == Role::New { self.read_hello() } else { self.read_on() }) {
             Ok(count) => count > 0,
             Err(error) => error == Errno::AGAIN,
         }
+    }
+
+    fn read_hello(&mut self) -> Result<usize, Errno> {
+        let mut bytes = [0; 4096];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+        let came = recvmsg(&self.stream, &mut [IoSliceMut::new(&mut bytes)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+        if let Some(RecvAncillaryMessage::ScmRights(mut pipes)) = ancillary.drain().next() {
+            self.pipes = pipes.next().zip(pipes.next());
+        }
+        self.input.extend_from_slice(&bytes[..came.bytes]);
+        Ok(came.bytes)
+    }
+
+    fn read_on(&mut self) -> Result<usize, Errno> {
+        // Not cleared before: that would cost as much as the reading.
+        self.input.reserve(INPUT_CHUNK - self.input.len() % INPUT_CHUNK);
+        read(&self.stream, spare_capacity(&mut self.input))
     }
 
     /// What has been read, to be taken apart; to be given back with [`Self::put_back`].
@@ -191,6 +211,7 @@ impl Supervisor {
                     id: self.next_id,
                     role: Role::New,
                     waits: false,
+                    pipes: None,
                     stream,
                     input: Vec::new(),
                     output: Backlog::new(),

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use model::shim::frame::Kind;
 use model::shim::{ExecRequest, Reply, StdinMode};
 
+use super::bypass::{Bypass, unread};
 use super::clients::Role;
 use super::streams::{Got, Sink, connect, make, read};
 use super::{CHUNK, DRAIN, Phase, Supervisor};
 use crate::error::{Result, ShimError};
 use crate::log::Stream;
 use crate::report::{Outcome, Reader};
+use crate::runtime::ProcessIo;
 use crate::terminal;
 
 /// Grace for output of an exec whose client reads slowly.
@@ -35,6 +37,8 @@ pub struct Exec {
     pub stdout: Option<OwnedFd>,
     /// Its standard error.
     pub stderr: Option<OwnedFd>,
+    /// Where its output goes instead of the connection, at most until it ends.
+    pub bypass: Option<Bypass>,
     is_terminal: bool,
     kill_on_disconnect: bool,
     failed: bool,
@@ -73,8 +77,13 @@ impl Supervisor {
         if request.args.first().is_none_or(String::is_empty) {
             return Err(ShimError::Misplaced { what: "exec without a command", why: "args must not be empty" });
         }
-        let stdin = if request.stdin { StdinMode::Open } else { StdinMode::Null };
-        let (theirs, ours) = make(request.terminal, stdin, self.spec.runtime.as_deref())?;
+        let pipes = self.client(id).and_then(|client| client.pipes.take()).filter(|_| !request.terminal);
+        let (input, bypass) = pipes.and_then(|(input, output)| Some((input, Bypass::open(output).ok()?))).unzip();
+        let stdin = if request.stdin && input.is_none() { StdinMode::Open } else { StdinMode::Null };
+        let (mut theirs, ours) = make(request.terminal, stdin, self.spec.runtime.as_deref())?;
+        if let (ProcessIo::Streams { stdin, .. }, Some(input)) = (&mut theirs, input.filter(|_| request.stdin)) {
+            *stdin = input;
+        }
         let launched = self.runtime.exec(request, theirs)?;
         let (output, sink) = connect(ours, launched.terminal, request.terminal_size)?;
         self.next_id += 1;
@@ -86,6 +95,7 @@ impl Supervisor {
             stdin: sink,
             stdout: output.stdout,
             stderr: output.stderr,
+            bypass,
             is_terminal: output.is_terminal,
             kill_on_disconnect: request.kill_on_disconnect,
             failed: false,
@@ -124,8 +134,25 @@ impl Supervisor {
         }
     }
 
-    /// Reads its output once and passes it on.
-    pub(super) fn pump_exec(&mut self, id: u64, stream: Stream) {
+    /// Passes output on, by the bypass if there is one. `hung_up`: nobody writes to this stream any more.
+    pub(super) fn pass_exec(&mut self, id: u64, stream: Stream, hung_up: bool) {
+        let Some(exec) = self.exec_mut(id) else { return };
+        let Some(bypass) = &mut exec.bypass else { return self.pump_exec(id, stream) };
+        let (source, kind) = match stream {
+            Stream::Stdout => (&mut exec.stdout, Kind::Stdout),
+            Stream::Stderr => (&mut exec.stderr, Kind::Stderr),
+        };
+        let Some(fd) = source else { return };
+        let ended = hung_up && unread(fd) == 0;
+        if ended {
+            *source = None;
+        } else if !bypass.pass(kind, fd) {
+            exec.bypass = None;
+        }
+    }
+
+    /// Reads its output once and sends it over the connection.
+    fn pump_exec(&mut self, id: u64, stream: Stream) {
         // Nothing of its output may overtake the word that it runs.
         self.note_exec_start(id);
         self.buffer.resize(CHUNK, 0);
@@ -154,6 +181,7 @@ impl Supervisor {
         let Some(exec) = self.execs.iter_mut().find(|exec| exec.pid == pid && exec.is_alive()) else { return false };
         let at = Instant::now();
         exec.ended = Some(ExecEnded { code, at, deadline: at + DRAIN });
+        exec.bypass = None;
         exec.stdin = None;
         let id = exec.id;
         // All that it has written is taken now, however far its client is behind: only what others write there may be given up.
@@ -199,6 +227,7 @@ impl Supervisor {
     pub(super) fn abandon_exec(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
         exec.client = None;
+        exec.bypass = None;
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
             crate::cgroup::send(exec.pid, libc::SIGKILL);

@@ -19,7 +19,7 @@ use crate::terminal;
 /// A client's input beyond this isn't read until the process has taken some.
 pub const INPUT_LIMIT: usize = 256 * 1024;
 /// What a pipe is made to hold once its 64 KiB have been found full: each turn moves more then.
-const PIPE_SIZE: usize = 256 * 1024;
+pub const PIPE_SIZE: usize = 256 * 1024;
 /// What a pipe holds unless it is told otherwise. (pipe(7))
 const FULL_PIPE: usize = 64 * 1024;
 /// Ctrl-D: what ends input on a terminal.

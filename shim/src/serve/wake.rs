@@ -3,6 +3,9 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
+use model::shim::frame::Kind;
+
+use super::bypass::Bypass;
 use super::{Supervisor, raw};
 use crate::log::Stream;
 
@@ -13,6 +16,7 @@ enum Source {
     ExecStart(u64),
     Output(Stream),
     ExecOutput(u64, Stream),
+    ExecRoom(u64, Stream),
     Signals,
     Input,
     ExecInput(u64),
@@ -67,8 +71,15 @@ impl Supervisor {
             if let Some(fd) = exec.outcome.as_ref().map(raw) {
                 add(fd, libc::POLLIN, Source::ExecStart(exec.id));
             }
-            let behind =
-                exec.client.is_some_and(|id| self.clients.iter().any(|client| client.id == id && client.is_behind()));
+            let waiting = exec.bypass.as_ref().and_then(Bypass::waiting);
+            if let Some((fd, kind)) = waiting {
+                let stream = if kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
+                add(fd, libc::POLLOUT, Source::ExecRoom(exec.id, stream));
+            }
+            let behind = waiting.is_some()
+                || exec
+                    .client
+                    .is_some_and(|id| self.clients.iter().any(|client| client.id == id && client.is_behind()));
             for (fd, stream) in [(&exec.stdout, Stream::Stdout), (&exec.stderr, Stream::Stderr)] {
                 if let Some(fd) = fd.as_ref().filter(|_| !behind) {
                     add(raw(fd), libc::POLLIN, Source::ExecOutput(exec.id, stream));
@@ -101,7 +112,14 @@ impl Supervisor {
             Source::Start => self.note_start(),
             Source::ExecStart(id) => self.note_exec_start(id),
             Source::Output(stream) => self.pump(stream),
-            Source::ExecOutput(id, stream) => self.pump_exec(id, stream),
+            Source::ExecOutput(id, stream) => self.pass_exec(id, stream, events & libc::POLLHUP != 0),
+            Source::ExecRoom(id, stream) => {
+                self.pass_exec(id, stream, false);
+                // Standard output is asked first, and would take all the room that a slow reader makes.
+                if matches!(stream, Stream::Stdout) {
+                    self.pass_exec(id, Stream::Stderr, false);
+                }
+            }
             Source::Signals => self.read_signals(),
             Source::Input => {
                 if self.input.as_mut().is_some_and(|sink| !sink.flush()) {
