@@ -123,32 +123,32 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn parts_add_up_to_the_whole(
-                mut plan in prop_oneof![Just(sample::link_plan()), Just(sample::crossing_plan()), sample::small_plans()],
-                more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 2u8..80]), 1..5),
-            ) {
-                let (mut loaded, mut observed) = (whole(None, &plan), Observed::of(&plan, &BTreeSet::new()));
-                for (c, (n, number)) in (100..).zip(more) {
-                    let part = plan.networks.get(n).map(|network| part(&plan, network, c, number));
-                    let Some(part) = part.filter(|part| part.validate().is_ok()) else { continue };
-                    let mut next = plan.clone();
-                    next.attachments.extend(part.attachments.clone());
-                    let (before, after) = (whole(Some(&loaded), &plan), whole(Some(&loaded), &next));
-                    let tables = loaded.tables_of(&part);
-                    let changes = loaded.add(&part, &tables);
-                    let is_lost = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address));
-                    prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_lost);
-                    let wanted = if changes.is_some() { &after } else { &before };
-    prop_assert!(loaded.is_same(wanted));
-                    if let Some(changes) = changes {
-                        let told: Vec<_> = before.changes(&after).unwrap().into_iter().map(|(_, told)| told).collect();
-                        prop_assert_eq!(changes, told);
-                        observed.add(&part);
-                        prop_assert_eq!(&observed, &Observed::of(&next, &BTreeSet::new()));
-                        plan = next;
-                    }
+        #[test]
+        fn parts_add_up_to_the_whole(
+            mut plan in prop_oneof![Just(sample::link_plan()), Just(sample::crossing_plan()), sample::small_plans()],
+            more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 2u8..80]), 1..5),
+        ) {
+            let (mut loaded, mut observed) = (whole(None, &plan), Observed::of(&plan, &BTreeSet::new()));
+            for (c, (n, number)) in (100..).zip(more) {
+                let part = plan.networks.get(n).map(|network| part(&plan, network, c, number));
+                let Some(part) = part.filter(|part| part.validate().is_ok()) else { continue };
+                let mut next = plan.clone();
+                next.attachments.extend(part.attachments.clone());
+                let (before, after) = (whole(Some(&loaded), &plan), whole(Some(&loaded), &next));
+                let tables = loaded.tables_of(&part);
+                let changes = loaded.add(&part, &tables);
+                let is_lost = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address));
+                prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_lost);
+                let wanted = if changes.is_some() { &after } else { &before };
+                prop_assert!(loaded.is_same(wanted));
+                if let Some(changes) = changes {
+                    let told: Vec<_> = before.changes(&after).unwrap().into_iter().map(|(_, told)| told).collect();
+                    prop_assert_eq!(changes, told);
+                    observed.add(&part);
+                    prop_assert_eq!(&observed, &Observed::of(&next, &BTreeSet::new()));
+                    plan = next;
                 }
             }
         }
+    }
 }
