@@ -55,18 +55,19 @@ def serve_iperf(sandbox, pid, port=5201):
     start(sandbox, pid, "iperf3", "--server", "--forceflush", "--port", port)
 
 
-def iperf(pid, address, *options, port=5201):
-    """The report of iperf3 about a transfer from there to an address."""
-    argv = ["iperf3", "--json", "--time", "2", "--client", address, "--port", port, *options]
+def iperf(pid, address, *options, port=5201, size=None):
+    """The report of iperf3 about a transfer from there to an address: of so many bytes, or for two seconds."""
+    limit = ["--bytes", size] if size else ["--time", 2]
+    argv = ["iperf3", "--json", *limit, "--client", address, "--port", port, *options]
     report = json.loads(run(pid, *argv))
     if "error" in report:
         raise Failed(f"iperf3: {report['error']}")
     return report["end"]
 
 
-def gigabits(pid, address, port=5201):
+def gigabits(pid, address, port=5201, size=None):
     """Gigabits a second of one connection."""
-    return iperf(pid, address, port=port)["sum_received"]["bits_per_second"] / 1e9
+    return iperf(pid, address, port=port, size=size)["sum_received"]["bits_per_second"] / 1e9
 
 
 class Host:

@@ -1,12 +1,16 @@
 """Virtual addresses and published ports beside plain routing and Docker's bridge: one large transfer, many connections."""
 
 import json
+import random
+import statistics
 
-from bench_figures import rounded
+from bench_figures import MIB, rounded
 from bench_hosts import Host, gigabits, join, patiently, run, serve_iperf, start
 
-ROUNDS = 5
-SECONDS = 2
+# A machine's speed changes within seconds by more than the ways differ: rounds are short, and ways are compared within each.
+ROUNDS = 60
+SECONDS = 0.1
+BYTES = 256 * MIB
 BULK, MANY = 5201, 7000
 # Asked at the virtual address alone: the kernel looks for another client's port where one is known from a connection past it.
 BEHIND = 7001
@@ -14,6 +18,8 @@ BEHIND = 7001
 PORTS = [f"{port}:{port}" for port in (BULK, MANY)]
 # What every host has that lets only answers in: connections are tracked, as those to a published port must be.
 FIREWALL = "table ip firewall { chain forward { type filter hook forward priority 0; ct state established,related accept; accept; }; }"
+# The least that publishes a port: one rule, and no filter.
+DNAT = "table ip nat { chain prerouting { type nat hook prerouting priority -100; ip daddr %s dnat to %s; }; }"
 PROJECT = """
 services:
   web:
@@ -38,6 +44,7 @@ class Ways:
         self.of_docker(docker)
         self.of_a_router("routed", 3)
         self.of_a_router("routed_with_firewall", 5, FIREWALL)
+        self.of_a_router("routed_with_dnat", 7, DNAT % ("10.99.7.1", "10.99.8.2"), "10.99.7.1")
 
     def serve(self, pid):
         """Has all servers run beside a container, or on a host."""
@@ -72,8 +79,8 @@ class Ways:
         self.serve(inspect(docker, name)["State"]["Pid"])
         self.ways["docker_published"] = self.from_outside(docker, 2)
 
-    def of_a_router(self, name, number, rules=None):
-        """The same cables with nothing but a router between them, which may have a packet filter."""
+    def of_a_router(self, name, number, rules=None, asked=None):
+        """The same cables with nothing but a router between them, which may have a packet filter and be asked in the server's place."""
         client, router, server = (Host(self.sandbox) for _ in range(3))
         router.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
         if rules:
@@ -82,19 +89,25 @@ class Ways:
             join((router.pid, f"10.99.{at}.1/24"), (host.pid, f"10.99.{at}.2/24"), f"cable{at}")
             host.run("ip", "route", "add", "default", "via", f"10.99.{at}.1")
         self.serve(server.pid)
-        self.ways[name] = client.pid, f"10.99.{number + 1}.2", MANY
+        self.ways[name] = client.pid, asked or f"10.99.{number + 1}.2", MANY
 
     def connections(self, pid, address, port):
         """Connections a second, one after the other."""
         return json.loads(run(pid, self.load, "connect", f"{address}:{port}", SECONDS))["per_s"]
 
-    def best(self, figure):
-        """The best of some rounds of each way, which take turns."""
-        found = {}
-        for _ in range(ROUNDS):
-            for name, way in self.ways.items():
-                found[name] = max(found.get(name, 0), figure(*way))
-        return found
+    def bulk(self, pid, address, _):
+        """Gigabits a second of one connection."""
+        # Ways share a server, which listens anew after each transfer.
+        return patiently(lambda: gigabits(pid, address, size=BYTES))
+
+    def round(self, figure):
+        """A figure of each way, in an order that favours none."""
+        return {name: figure(*self.ways[name]) for name in random.sample(list(self.ways), len(self.ways))}
+
+
+def ratio(rounds, ours, theirs):
+    """The median of how two ways compare within a round."""
+    return rounded(statistics.median(found[ours] / found[theirs] for found in rounds))
 
 
 def inspect(engine, name):
@@ -107,15 +120,16 @@ def measure(orca, docker, load):
     ways = Ways(orca, docker, load)
     for way in ways.ways.values():
         patiently(lambda way=way: ways.connections(*way))
-    for name, figure in [("gbit_per_s", lambda pid, address, _: gigabits(pid, address)), ("connections_per_s", ways.connections)]:
-        found = ways.best(figure)
+    for name, figure in [("gbit_per_s", ways.bulk), ("connections_per_s", ways.connections)]:
+        rounds = [ways.round(figure) for _ in range(ROUNDS)]
         yield name, {
-            **{way: rounded(value) for way, value in found.items()},
-            "virtual_address_ratio": rounded(found["virtual_address"] / found["container"]),
-            "published_ratio": rounded(found["published"] / found["routed"]),
-            "published_to_firewall": rounded(found["published"] / found["routed_with_firewall"]),
+            **{way: rounded(statistics.median(found[way] for found in rounds)) for way in ways.ways},
+            "virtual_address_ratio": ratio(rounds, "virtual_address", "container"),
+            "published_ratio": ratio(rounds, "published", "routed"),
+            "published_to_firewall": ratio(rounds, "published", "routed_with_firewall"),
+            "dnat_alone_ratio": ratio(rounds, "routed_with_dnat", "routed"),
             "target": 0.95,
-            "published_to_docker": rounded(found["published"] / found["docker_published"]),
+            "published_to_docker": ratio(rounds, "published", "docker_published"),
         }
     orca.ask("compose", "-p", "bench", "down")
     docker.remove_all()

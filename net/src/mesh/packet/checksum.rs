@@ -2,19 +2,23 @@
 
 /// Adds bytes of a packet to a sum. Only the last piece of several may be of odd length.
 pub fn sum(bytes: &[u8], start: u64) -> u64 {
-    // Halves of words leave room for all carries of a packet: no addition waits for another, and processors do several at once.
-    let (words, rest) = bytes.as_chunks::<8>();
-    let (mut wrapped, mut upper) = (0u64, 0u64);
-    for word in words {
-        let word = u64::from_ne_bytes(*word);
-        wrapped = wrapped.wrapping_add(word);
-        upper += word >> 32;
+    // What is linked for size has no loop widened for it: so the words are the widest there are, and four are added in a turn.
+    let (blocks, rest) = bytes.as_chunks::<64>();
+    let (mut wide, mut carries) = (0u128, 0u64);
+    for block in blocks {
+        for word in block.as_chunks::<16>().0 {
+            let (next, carry) = wide.overflowing_add(u128::from_ne_bytes(*word));
+            wide = next;
+            carries += u64::from(carry);
+        }
     }
-    let lower = wrapped.wrapping_sub(upper << 32);
+    let halves = |word: u64| (word & 0xffff_ffff) + (word >> 32);
+    let (words, rest) = rest.as_chunks::<8>();
+    let words: u64 = words.iter().map(|word| halves(u64::from_ne_bytes(*word))).sum();
     let (pairs, last) = rest.as_chunks::<2>();
     let pairs: u64 = pairs.iter().map(|pair| u64::from(u16::from_ne_bytes(*pair))).sum();
     let last = last.first().map_or(0, |byte| u16::from_ne_bytes([*byte, 0]));
-    start + lower + upper + pairs + u64::from(last)
+    start + halves(wide as u64) + halves((wide >> 64) as u64) + carries + words + pairs + u64::from(last)
 }
 
 /// Folds a sum to sixteen bits, not complemented.
@@ -59,6 +63,15 @@ mod tests {
     fn no_carry_is_lost_in_the_longest_packet() {
         let bytes = [0xff; 65_535];
         assert_eq!(u16::from_be_bytes(finish(sum(&bytes, 0), false)), reference(&bytes));
+    }
+
+    #[test]
+    fn every_length_is_summed_whole() {
+        let bytes: Vec<u8> = (1..=255).rev().cycle().take(1500).collect();
+        for length in 0..=bytes.len() {
+            let bytes = &bytes[..length];
+            assert_eq!(u16::from_be_bytes(finish(sum(bytes, 0), false)), reference(bytes), "{length}");
+        }
     }
 
     proptest! {
