@@ -183,7 +183,7 @@ impl Mutant {
         let tasks = state.tasks.in_order().filter(|task| task.is_live());
         match self {
             Self::RestartsAll => {
-                let end = |task: &Arc<Task>| Command::SetDesired {
+                let end = |task: &Task| Command::SetDesired {
                     task: task.id,
                     desired: TaskState::Remove,
                     seen: task.meta.version,

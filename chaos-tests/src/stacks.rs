@@ -50,7 +50,7 @@ impl Behaviour {
     }
 }
 
-/// A stack of one to four services, in a cluster that has so many times the usual number of nodes.
+/// A stack of one to four services, in a cluster that has so many times the usual number of users.
 pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
     let count = 1 + random.below(4);
     let mut services: Vec<ServiceSpec> = Vec::new();
@@ -70,6 +70,27 @@ pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
     let secrets = Some(secret).filter(uses).into_iter().collect();
     let network = NetworkSpec { name: network(name), stack: Some(name.into()), ..NetworkSpec::default() };
     Stack { name: name.into(), services, networks: vec![network], secrets, ..Stack::default() }
+}
+
+/// The same stack for so many times the nodes: its first service is as many times as large. What is large is on its hosts' networks, as each
+/// node of any other is told of each task there.
+pub fn enlarged(mut stack: Stack, times: u32) -> Stack {
+    let is_large = |(index, service): &(usize, &mut ServiceSpec)| {
+        times > 1 && !service.singleton && (*index == 0 || service.mode.slots().is_none())
+    };
+    for (_, service) in stack.services.iter_mut().enumerate().filter(is_large) {
+        service.network = NetworkMode::Host;
+        service.update.iter_mut().for_each(|update| update.parallelism *= times);
+        match &mut service.mode {
+            ServiceMode::Replicated { replicas } => *replicas *= times,
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+                *max_concurrent *= times;
+                *total_completions *= times;
+            }
+            ServiceMode::Global | ServiceMode::GlobalJob => {}
+        }
+    }
+    stack
 }
 
 fn network(stack: &str) -> String {
@@ -100,7 +121,7 @@ fn service(
                 (container.command, container.healthcheck) = (Some(vec!["finish".into()]), None);
                 let policy = RestartCondition::OnFailure;
                 container.restart = RestartPolicy { condition: policy, ..RestartPolicy::default() };
-                match random.chance(30) {
+                match random.chance(30) && (crowd == 1 || random.below(crowd.into()) == 0) {
                     true => ServiceMode::GlobalJob,
                     false => ServiceMode::ReplicatedJob {
                         max_concurrent: 1 + u32::from(random.chance(30)),

@@ -46,12 +46,15 @@ impl World {
         let delay = self.random.millis(300, 5000) / self.crowd();
         self.queue.after(delay, Event::Fault);
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or_default();
+        // Among many nodes a fault seldom hits the one that leads: else none would ever do so.
+        let crowd = self.crowd();
+        let may_lead = crowd == 1 || self.random.below(crowd.into()) == 0;
         match self.random.below(11) {
             0..3 => {
                 self.trace.note(self.queue.now(), format!("kill daemon of node {node}"));
                 self.kill(node);
             }
-            3 => {
+            3 if may_lead => {
                 self.trace.note(self.queue.now(), "the leader is gone");
                 self.depose();
             }
@@ -64,7 +67,7 @@ impl World {
                 self.trace.note(self.queue.now(), format!("the clock of node {node} is set"));
                 self.nodes[node].clock.set(&mut self.random);
                 // A node that is a manager may lead.
-                if self.random.chance(30) {
+                if may_lead && self.random.chance(30) {
                     self.manager.ahead = clock::ahead(&mut self.random);
                 }
             }

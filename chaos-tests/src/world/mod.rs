@@ -153,7 +153,7 @@ impl World {
         self.nodes.get(*self.indexes.get(&id)?)
     }
 
-    /// How many times the usual number of nodes, and so of users and faults, there is.
+    /// How many times the usual number of nodes, and so of tasks and faults, there is.
     pub(crate) fn crowd(&self) -> u32 {
         u32::try_from(self.nodes.len() / 3).unwrap_or(u32::MAX).max(1)
     }

@@ -10,18 +10,24 @@ use crate::event::{Author, Event};
 use crate::stacks;
 
 const NAMES: [&str; 3] = ["shop", "blog", "jobs"];
+/// A larger cluster has no more users than these, but larger services.
+const USERS: u32 = 16;
 
 impl World {
+    fn users(&self) -> u32 {
+        self.crowd().min(USERS)
+    }
+
     pub(super) fn user(&mut self) {
         if !self.chaos {
             return;
         }
-        let delay = self.random.millis(500, 6000) / self.crowd();
+        let delay = self.random.millis(500, 6000) / self.users();
         self.queue.after(delay, Event::User);
         if self.random.chance(10) {
             return self.tend();
         }
-        let (kind, number) = (self.random.pick(&NAMES).unwrap_or_default(), self.random.below(self.crowd().into()));
+        let (kind, number) = (self.random.pick(&NAMES).unwrap_or_default(), self.random.below(self.users().into()));
         let name = &format!("{kind}{number}");
         let command = match self.random.below(10) {
             _ if !self.stacks.contains_key(name) => {
@@ -53,7 +59,7 @@ impl World {
     }
 
     fn declare(&mut self, name: &str) {
-        let crowd = self.crowd();
+        let crowd = self.users();
         let stack = stacks::stack(name, crowd, &mut self.random);
         self.stacks.insert(name.into(), stack);
     }
@@ -86,7 +92,7 @@ impl World {
     }
 
     fn apply_stack(&mut self, name: &str, recreate: Recreate) -> Option<Command> {
-        let stack = self.stacks.get(name)?.clone();
+        let stack = stacks::enlarged(self.stacks.get(name)?.clone(), self.crowd() / self.users());
         let (start_stopped, ids) = (self.random.chance(70), IdSource::new(self.random.bits()));
         Some(Command::ApplyStack(Box::new(ApplyStack {
             stack,
