@@ -316,8 +316,9 @@ impl World {
         if term != self.manager.term || !self.manager.leads {
             return;
         }
-        self.manager.deadline = None;
         let now = self.queue.now();
+        // One that is still to come is in the queue already.
+        self.manager.deadline = self.manager.deadline.filter(|at| *at > now);
         for Down(node) in liveness::step(&mut self.manager.liveness, liveness::Event::Tick, now) {
             self.commit(Author::Nodes, vec![Command::SetNodeState { node, state: NodeState::Down }]);
         }

@@ -1,6 +1,7 @@
 //! Tasks of nodes that are down: they are given up, so that others take their place. Mostly at once; not while they may still run and
 //! must not run twice, nor when so many nodes are gone that it is rather the network.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -62,7 +63,8 @@ pub fn give_up(state: &State, liveness: &Liveness, now: Duration) -> Lost {
     if !state.nodes.values().any(|node| node.state == NodeState::Ready) {
         return lost;
     }
-    let many = many(state, liveness, now);
+    // While a node is down this follows every change, and mostly that node has no task left.
+    let many = LazyCell::new(|| many(state, liveness, now));
     for node in state.nodes.values().filter(|node| node.state == NodeState::Down) {
         let silence = liveness.silence(node.id, now);
         let lease = liveness.lease(now.saturating_sub(silence));
