@@ -54,6 +54,8 @@ struct Loaded {
     /// That for IPv4 there always is.
     tables: BTreeMap<Sight, Ruleset>,
     guards: FlowGuards,
+    /// Whether [further ports](join::takes_ports) can be added without the whole plan.
+    takes_ports: bool,
     /// The chains of each table as the kernel told them when they were loaded.
     chains: BTreeMap<Sight, nft::Chains>,
     /// The last of all transactions after which the kernel is known to have it.
@@ -86,6 +88,7 @@ impl Loaded {
             current: true,
             tables: tables.collect(),
             guards: FlowGuards::of(plan),
+            takes_ports: join::takes_ports(plan),
             chains: before.map(|before| before.chains.clone()).unwrap_or_default(),
             generation: None,
         }
@@ -105,7 +108,7 @@ impl Loaded {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        (&self.tables, &self.guards) == (&other.tables, &other.guards)
+        (&self.tables, &self.guards, self.takes_ports) == (&other.tables, &other.guards, other.takes_ports)
     }
 }
 

@@ -3,12 +3,13 @@
 
 mod topology;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Duration;
 
-use model::Link;
+use model::{Link, Protocol};
 use net::Network;
 use net::plan::{Difference, MeshPlan, NodePlan, Part};
-use topology::{HOST, OUTSIDE, Topology, key, plan};
+use topology::{HOST, OUTSIDE, Topology, key, plan, port};
 
 /// Has an administrator change something, and the node find and mend it; what it found.
 fn meddle(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec<Difference> {
@@ -169,7 +170,7 @@ fn who_has_joined_is_served_and_audited_as_the_others() {
     let network = Network::new(key());
     let (first, others) = plan.attachments.split_at(1);
     let fewer = NodePlan { attachments: others.to_vec(), ..plan.clone() };
-    let join = || t.on_host(|| network.join(plan.networks.clone(), first.to_vec()));
+    let join = || t.on_host(|| network.join(plan.networks.clone(), first.to_vec(), Vec::new()));
     assert!(!join().unwrap(), "nothing is in force");
     t.on_host(|| network.apply(&fewer).unwrap());
     assert!(t.run("host", "nft", &["delete", "table", "ip", &key().table()]).status.success());
@@ -186,4 +187,40 @@ fn who_has_joined_is_served_and_audited_as_the_others() {
     let found: Vec<_> = meddle(&t, &network, &plan, &script).iter().map(|one| one.part).collect();
     assert_eq!(found, [Part::Route, Part::Filter]);
     assert_eq!(ask(), "a 10.1.0.6");
+}
+
+#[test]
+fn ports_that_have_joined_serve_also_who_asked_before_and_obey_the_host() {
+    for host_filters in [false, true] {
+        let mut t = Topology::new();
+        let mut plan = plan(&mut t);
+        let nft = |script: &str| assert!(t.run("host", "nft", &[script]).status.success(), "{script}");
+        if host_filters {
+            nft("table ip own { chain input { type filter hook input priority 0; tcp dport 9001 reject; }; }");
+        }
+        let network = Network::new(key());
+        let new = plan.attachments.remove(0);
+        t.on_host(|| network.apply(&plan).unwrap());
+        let early = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
+        early.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        early.send_to(b"x", (HOST, 9000)).unwrap();
+
+        let join = |ports| t.on_host(|| network.join(plan.networks.clone(), vec![new.clone()], ports).unwrap());
+        assert!(!join(vec![port(Protocol::Tcp, 8443, &[(5, 80)])]), "it is another's");
+        let ports = [(Protocol::Tcp, 9000), (Protocol::Udp, 9000), (Protocol::Tcp, 9001)];
+        let ports = ports.map(|(protocol, number)| port(protocol, number, &[(5, 80)]));
+        assert!(join(ports.to_vec()));
+        t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
+        assert_eq!(t.ask("outside", "tcp", HOST, 9000), format!("a {OUTSIDE}"));
+        assert_eq!(t.ask("outside", "tcp", HOST, 9001) == "ConnectionRefusedError", host_filters);
+        early.send_to(b"x", (HOST, 9000)).unwrap();
+        early.recv(&mut [0; 100]).unwrap();
+
+        plan.attachments.push(new);
+        plan.ports.extend(ports);
+        // After another's transaction the audit reads the table.
+        nft("add table ip other");
+        let report = t.on_host(|| network.audit(&plan).unwrap());
+        assert_eq!((report.drift, report.table_replaced), (Vec::new(), false));
+    }
 }

@@ -406,10 +406,44 @@ fn further_names_and_askers_are_served_beside_those_before() {
     block_on(async {
         let mut client = start(&t).await;
         client.set_tables(&tables).await.unwrap();
-        assert_eq!(client.add_names(more).await.unwrap(), net::netd::Report::default());
+        assert_eq!(client.add(Tables { dns: more, ..Tables::default() }).await.unwrap(), net::netd::Report::default());
     });
     let mut found = dig(&t, "a", "web");
     found.sort();
     assert_eq!(found, ["10.1.0.2", "10.1.0.5"]);
     assert_eq!(dig(&t, "c", "web"), ["10.2.0.9"]);
+}
+
+#[test]
+fn further_ports_are_held_and_relayed_beside_those_before() {
+    let mut t = Topology::new();
+    let mut plan = plan(&mut t);
+    t.on_host(|| Network::new(key()).apply(&plan).unwrap());
+    t.serve("a", Ipv4Addr::UNSPECIFIED, 80);
+    let _ended = Ended(&t);
+    let mut at = |number| {
+        plan.ports = [Protocol::Tcp, Protocol::Udp].map(|protocol| port(protocol, number, &[(5, 80)])).into();
+        Tables::new(resolve::Tables::default(), &plan)
+    };
+    let bind = |number: u16| t.on_host(|| std::net::TcpListener::bind((HOST, number)));
+    block_on(async {
+        let mut client = start(&t).await;
+        client.set_tables(&at(9000)).await.unwrap();
+        let squatter = t.serve("host", HOST, 9001);
+        for number in [9001, 9002] {
+            assert_eq!(client.add(at(number)).await.unwrap().ports.len(), 2, "told as long as it lacks");
+        }
+        t.kill(squatter);
+        for number in [9003, 9004] {
+            assert_eq!(client.add(at(number)).await.unwrap().ports, []);
+        }
+        for number in 9000..=9004 {
+            assert!(bind(number).is_err(), "{number}");
+            for kind in ["tcp", "udp"] {
+                assert_eq!(t.ask("host", kind, std::net::Ipv6Addr::LOCALHOST, number), "a 10.1.0.1", "{number}/{kind}");
+            }
+        }
+        client.set_tables(&at(9000)).await.unwrap();
+        assert!(bind(9004).is_ok(), "they go as others do");
+    });
 }

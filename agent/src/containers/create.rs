@@ -121,7 +121,8 @@ impl Shared {
             record.attachments = self.executor.networks().addresses(&record, &held_addresses(&state, id))?;
             self.executor.networks().bind_ports(&record.network, &mut record.ports)?;
             check_families(&record)?;
-            self.executor.networks().choose_ports(&mut record.ports, &held_ports(&state))?;
+            let held = state.entries.values().flat_map(|entry| &entry.record.ports);
+            self.executor.networks().choose_ports(&mut record.ports, held)?;
             let volumes = self.executor.volumes();
             let (uses, made) = make_volumes(volumes, volumes_of(&record, run, volumes, &BTreeSet::new())?)?;
             record.volumes = uses;
@@ -510,10 +511,6 @@ pub fn held_addresses(state: &State, but: ContainerId) -> Held {
         }
     }
     held
-}
-
-fn held_ports(state: &State) -> Vec<PortSpec> {
-    state.entries.values().flat_map(|entry| entry.record.ports.iter().cloned()).collect()
 }
 
 #[cfg(test)]

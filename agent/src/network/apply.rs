@@ -222,14 +222,15 @@ impl Networks {
     async fn join(&self, before: Basis) -> Option<(Basis, net::netd::Report)> {
         let from = self.snapshot();
         let (part, names) = joining(&self.inputs_of(&before.from), &before.networks, &self.inputs_of(&from))?;
-        let kernel = self.kernel.clone();
-        let joined = tokio::task::spawn_blocking(move || kernel.join(part.networks, part.attachments)).await;
+        let (kernel, more) = (self.kernel.clone(), Tables::new(names, &part));
+        let joined =
+            tokio::task::spawn_blocking(move || kernel.join(part.networks, part.attachments, part.ports)).await;
         if !matches!(joined, Ok(Ok(true))) {
             return None;
         }
         let mut slot = self.netd.lock().await;
         let mut client = slot.take()?;
-        let report = client.add_names(names).await.ok()?;
+        let report = client.add(more).await.ok()?;
         *slot = Some(client);
         Some((Basis { from, networks: before.networks }, report))
     }

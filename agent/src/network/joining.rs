@@ -1,14 +1,16 @@
 //! What further containers add to a plan and its names, where they change nothing that is there. Pure.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use model::PortSpec;
 use net::plan::{NetworkPlan, NodePlan};
 use net::resolve::Tables;
 
-use super::plan::{Active, Actives, Inputs, add_containers, attach, nameless};
+use super::plan::{Active, Actives, Inputs, add_containers, attach, nameless, standalone_ports};
 
-/// The containers that have come since a plan was made that has these networks: on their networks, and their names. `None` unless that is
-/// all that has changed.
+/// The containers that have come since a plan was made that has these networks: on their networks, with their ports, and their names. `None`
+/// unless that is all that has changed.
 pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) -> Option<(NodePlan, Tables)> {
     let Inputs { node: _, key: _, bridge: _, own, assigned, left_out, active, mtu } = *before;
     // These two are large, and replaced when they change.
@@ -18,10 +20,13 @@ pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) 
     }
     // Who asks though nothing has changed has a reason to have the whole looked at.
     let come = come(active, now.active).filter(|come| !come.is_empty())?;
+    if shares_a_port(now, &come) {
+        return None;
+    }
     let mut part = NodePlan::empty(now.key.clone());
     for (id, active) in &come {
         // Balancers lead to these.
-        if active.service.is_some() || !active.ports.is_empty() {
+        if active.service.is_some() {
             return None;
         }
         for on in &active.attachments {
@@ -36,8 +41,10 @@ pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) 
             attach(&mut part, now, *id, active);
         }
     }
+    let alone = Inputs { active: &come, ..*now };
+    part.ports = standalone_ports(&part, &alone).into_values().collect();
     let mut names = nameless(&part.networks);
-    add_containers(&mut names, &Inputs { active: &come, ..*now });
+    add_containers(&mut names, &alone);
     Some((part, names))
 }
 
@@ -54,6 +61,15 @@ fn come(before: &Actives, now: &Actives) -> Option<Actives> {
     known.next().is_none().then_some(come)
 }
 
+/// Whether another container or a service has the number of a port of those that have come, on whichever address.
+fn shares_a_port(inputs: &Inputs<'_>, come: &Actives) -> bool {
+    let number = |port: &PortSpec| (port.protocol, port.published);
+    let wanted: BTreeSet<_> = come.values().flat_map(|active| &active.ports).map(number).collect();
+    let has_one = |ports: &[PortSpec]| ports.iter().any(|port| wanted.contains(&number(port)));
+    inputs.active.iter().any(|(id, active)| has_one(&active.ports) && !come.contains_key(id))
+        || inputs.assigned.endpoints.values().any(|service| has_one(&service.ports))
+}
+
 /// Whether a container's address is neither another one's nor a service's.
 fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
     let attachments = inputs.active.values().flat_map(|active| &active.attachments);
@@ -66,7 +82,7 @@ fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use model::{ContainerId, EndpointMode, PublishMode};
+    use model::{ContainerId, EndpointMode, Protocol, PublishMode};
     use proptest::prelude::*;
 
     use super::super::plan::{names, plan};
@@ -79,6 +95,8 @@ mod tests {
         let Some((part, more)) = joining(before, &sum.networks, now) else { return false };
         sum.attachments.extend(part.attachments);
         sum.attachments.sort_by_key(|on| on.container);
+        sum.ports.extend(part.ports);
+        sum.ports.sort_by_key(|port| (port.protocol, port.published, port.host_ip));
         all_names.extend(more.beside(&all_names));
         assert_eq!((sum, all_names), (plan(now), names(now)));
         true
@@ -100,14 +118,33 @@ mod tests {
         });
     }
 
+    #[test]
+    fn a_port_joins_unless_another_has_its_number() {
+        let at = |number, active| Active { ports: vec![port(number, PublishMode::Host)], ..active };
+        let service = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
+        with(service, at(81, active("tool", &[(1, 70)])), |before| {
+            let joined = [80, 81, 82].map(|number| {
+                let mut all = before.active.clone();
+                all.insert(ContainerId::from_random([1; 32]), at(number, active("new", &[(1, 71)])).into());
+                joins(before, &Inputs { active: &all, ..*before })
+            });
+            assert_eq!(joined, [false, false, true]);
+        });
+    }
+
     fn container() -> impl Strategy<Value = Active> {
+        use proptest::collection::vec;
         use proptest::sample::select;
         // Among them names and addresses of the service and its tasks, the node's own network and one that there is not.
         let on = (select(vec![1u8, 1, 1, 1, 2, 2, 200, 7]), prop_oneof![1 => Just(2u8), 9 => 65u8..80]);
-        (select(vec!["a", "b", "web"]), proptest::collection::vec(on, 0..3), 0u8..10).prop_map(|(name, on, kind)| {
-            let ports = if kind == 0 { vec![port(80, PublishMode::Host)] } else { Vec::new() };
-            Active { ready: kind < 7, ports, ..active(name, &on) }
-        })
+        let at = (select(vec![Protocol::Tcp, Protocol::Udp]), 80u16..86, select(vec!["", "", "::", "127.0.0.1"]));
+        let published = at.prop_map(|(protocol, number, address)| PortSpec {
+            protocol,
+            host_ip: address.parse().ok(),
+            ..port(number, PublishMode::Host)
+        });
+        (select(vec!["a", "b", "web"]), vec(on, 0..3), vec(published, 0..3), 0u8..10)
+            .prop_map(|(name, on, ports, kind)| Active { ready: kind < 7, ports, ..active(name, &on) })
     }
 
     proptest! {

@@ -312,33 +312,42 @@ fn targets(port: &PortSpec, address: impl Fn(Family) -> Option<IpAddr>) -> Vec<S
     addresses.into_iter().flatten().map(|address| SocketAddr::new(address, port.target)).collect()
 }
 
+/// A port that leads nowhere yet.
+fn idle((protocol, published, host_ip): PortKey) -> PortPlan {
+    PortPlan { protocol, published, host_ip, backends: Vec::new(), snat: false, affinity: false }
+}
+
+/// The [`targets`] at a container here: on the first network that has a way out, if there is one.
+fn targets_at(active: &Active, port: &PortSpec, plan: &NodePlan, inputs: &Inputs<'_>) -> Vec<SocketAddr> {
+    targets(port, |family| {
+        let meets_host = |on: &&On| plan.network(on.network).is_some_and(NetworkPlan::meets_host);
+        let on = || active.attachments.iter().filter(meets_host).filter(move |on| on.address(family).is_some());
+        on().find(|on| !inputs.is_internal(on.network)).or_else(|| on().next())?.address(family)
+    })
+}
+
+/// Where the ports of standalone containers lead to.
+pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap<PortKey, PortPlan> {
+    let mut published = BTreeMap::new();
+    for active in inputs.active.values().filter(|active| active.ready) {
+        for port in &active.ports {
+            let Some(key) = port_key(port) else { continue };
+            published.entry(key).or_insert_with(|| idle(key)).backends.extend(targets_at(active, port, plan, inputs));
+        }
+    }
+    published
+}
+
 fn ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
-    let mut published: BTreeMap<PortKey, PortPlan> = BTreeMap::new();
-    let idle = |(protocol, published, host_ip): PortKey| PortPlan {
-        protocol,
-        published,
-        host_ip,
-        backends: Vec::new(),
-        snat: false,
-        affinity: false,
-    };
+    let mut published = standalone_ports(plan, inputs);
     let mut crossing = Crossing::default();
     for active in inputs.active.values().filter(|active| active.ready) {
-        let address = |family| {
-            let meets_host = |on: &&On| plan.network(on.network).is_some_and(NetworkPlan::meets_host);
-            let on = || active.attachments.iter().filter(meets_host).filter(move |on| on.address(family).is_some());
-            on().find(|on| !inputs.is_internal(on.network)).or_else(|| on().next())?.address(family)
-        };
-        for port in &active.ports {
-            if let Some(key) = port_key(port) {
-                published.entry(key).or_insert_with(|| idle(key)).backends.extend(targets(port, address));
-            }
-        }
         // Other nodes' clients may come as soon as the container runs, whoever is told first, and go on as long as it does.
         let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
         let ingress = service.into_iter().flat_map(|of| &of.ports).filter(|port| port.mode == PublishMode::Ingress);
-        let here =
-            ingress.flat_map(|port| targets(port, address).into_iter().map(|at| (at.ip(), port.protocol, at.port())));
+        let here = ingress.flat_map(|port| {
+            targets_at(active, port, plan, inputs).into_iter().map(|at| (at.ip(), port.protocol, at.port()))
+        });
         crossing.here.extend(here.filter(|_| plan.mesh.is_some()));
     }
     let own = own_ports(inputs);

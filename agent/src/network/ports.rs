@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use model::{PortSpec, Protocol};
+use model::{PortSpec, Protocol, addresses_clash};
 
 use super::plan::{ports_clash, service_ports};
 use super::{Networks, allocated};
@@ -27,16 +27,20 @@ impl Networks {
     ///
     /// # Errors
     /// [`Error::NoFreePort`], and [`Error::PortAllocated`] where two are one port of the host.
-    pub fn choose_ports(&self, ports: &mut [PortSpec], held: &[PortSpec]) -> Result<()> {
+    pub fn choose_ports<'a>(
+        &self,
+        ports: &mut [PortSpec],
+        held: impl Iterator<Item = &'a PortSpec> + Clone,
+    ) -> Result<()> {
         let mut taken: Vec<PortSpec> = self.of_services().into_values().flatten().collect();
-        taken.extend(held.iter().cloned());
         taken.extend(ports.iter().filter(|port| port.published.is_some()).cloned());
         for port in ports.iter_mut().filter(|port| port.published.is_none()) {
+            let mut is_taken = vec![false; 1 << u16::BITS];
+            for number in numbers_in_the_way(port, held.clone()).chain(numbers_in_the_way(port, taken.iter())) {
+                is_taken[usize::from(number)] = true;
+            }
             let candidate = |number| PortSpec { published: Some(number), ..port.clone() };
-            let free = |number: &u16| {
-                let candidate = candidate(*number);
-                !taken.iter().any(|other| ports_clash(&candidate, other)) && can_bind(&candidate)
-            };
+            let free = |number: &u16| !is_taken[usize::from(*number)] && can_bind(&candidate(*number));
             let range = port.choose_from.map_or(FREE_PORTS, |range| range.first..=range.last);
             let (first, last) = (*range.start(), *range.end());
             let (target, protocol) = (port.target, port.protocol);
@@ -46,6 +50,12 @@ impl Networks {
         }
         check_own(ports)
     }
+}
+
+/// The numbers that a port cannot have beside these others.
+fn numbers_in_the_way<'a>(port: &PortSpec, others: impl Iterator<Item = &'a PortSpec>) -> impl Iterator<Item = u16> {
+    let rivals = others.filter(|other| other.protocol == port.protocol && addresses_clash(other.host_ip, port.host_ip));
+    rivals.filter_map(|other| other.published)
 }
 
 /// A port of the host leads to one of a container's; that one may be named twice.
@@ -75,6 +85,20 @@ fn can_bind(port: &PortSpec) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_number_is_free_on_another_address_and_for_another_protocol() {
+        let port = |protocol, address: &str, number| PortSpec {
+            protocol,
+            host_ip: address.parse().ok(),
+            published: Some(number),
+            ..PortSpec::default()
+        };
+        let (tcp, udp) = (Protocol::Tcp, Protocol::Udp);
+        let others = [port(tcp, "", 1), port(udp, "", 2), port(tcp, "127.0.0.1", 3), port(tcp, "127.0.0.2", 4)];
+        let numbers = |address| numbers_in_the_way(&port(tcp, address, 0), others.iter()).collect::<Vec<_>>();
+        assert_eq!((numbers(""), numbers("127.0.0.1")), (vec![1, 3, 4], vec![1, 3]));
+    }
 
     #[test]
     fn a_port_of_the_host_leads_to_one_of_a_containers() {

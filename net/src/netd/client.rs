@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::SOCKET;
 use super::protocol::{self, Reply, Report, Request, Tables, VERSION};
+use crate::Error;
 use crate::peers::{Lengths, PeerState};
-use crate::{Error, resolve};
 
 /// How long netd has for an answer; a thousand containers' sockets take it about 200 ms.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -106,10 +106,16 @@ impl Client {
         self.tell(request, told).await
     }
 
-    /// Adds names to the tables that this connection has told; a name that is there means the further addresses, too.
-    pub async fn add_names(&mut self, names: resolve::Tables) -> Result<Report, Error> {
+    /// Adds names and ports to the tables that this connection has told; a name that is there means the further addresses, too.
+    pub async fn add(&mut self, more: Tables) -> Result<Report, Error> {
         let told = self.told.take().ok_or_else(|| Error::NetdMessage { reason: "names before tables".into() })?;
-        self.tell(Request::AddNames(Box::new(names.beside(&told.dns))), Some(told)).await
+        let dns = more.dns.beside(&told.dns);
+        let request = match more.ports.is_empty() {
+            // An older netd knows this one, too.
+            true => Request::AddNames(Box::new(dns)),
+            false => Request::AddTables(Box::new(Tables { dns, ..more })),
+        };
+        self.tell(request, Some(told)).await
     }
 
     async fn tell(&mut self, request: Request, told: Option<Tables>) -> Result<Report, Error> {
@@ -121,6 +127,10 @@ impl Client {
             (Request::SetTables(tables), _) => Some(*tables),
             (Request::AddNames(names), Some(mut told)) => {
                 told.dns.extend(*names);
+                Some(told)
+            }
+            (Request::AddTables(more), Some(mut told)) => {
+                told.extend(*more);
                 Some(told)
             }
             _ => None,

@@ -243,7 +243,11 @@ impl Netd {
                     protocol::write(&mut stream, &Reply::Report(report)).await?;
                 }
                 Request::AddNames(names) => {
-                    let report = self.state.lock().await.add_names(*names);
+                    let report = self.state.lock().await.add(Tables { dns: *names, ..Tables::default() });
+                    protocol::write(&mut stream, &Reply::Report(report)).await?;
+                }
+                Request::AddTables(more) => {
+                    let report = self.state.lock().await.add(*more);
                     protocol::write(&mut stream, &Reply::Report(report)).await?;
                 }
                 Request::TakeOver => return self.hand_over(stream).await,

@@ -97,6 +97,14 @@ impl Tables {
         Self { dns, ports, relayed: served(Protocol::Tcp), datagrams: served(Protocol::Udp), mesh }
     }
 
+    /// Takes in further names and ports; the mesh stays as it is.
+    pub(super) fn extend(&mut self, Self { dns, ports, relayed, datagrams, mesh: _ }: Self) {
+        self.dns.extend(dns);
+        self.ports.extend(ports);
+        self.relayed.extend(relayed);
+        self.datagrams.extend(datagrams);
+    }
+
     /// The names that have come since other tables, if that is all that has changed.
     pub(super) fn names_since(&self, before: &Self) -> Option<resolve::Tables> {
         let Self { dns, ports, relayed, datagrams, mesh } = self;
@@ -135,6 +143,8 @@ pub enum Request {
     SetTables(Box<Tables>),
     /// Adds these names and askers to those before, in the place of what has their keys. One of the release before ends the conversation.
     AddNames(Box<resolve::Tables>),
+    /// The same, with ports that are not among those before. One of the release before ends the conversation.
+    AddTables(Box<Tables>),
     /// Hands everything to a successor: answered by [`Reply::Handover`], then the descriptors; a second `TakeOver` says
     /// that they have arrived, and netd ends.
     TakeOver,
@@ -164,7 +174,7 @@ pub enum Reply {
         /// Its process id.
         pid: u32,
     },
-    /// Answer to [`Request::SetTables`] and [`Request::AddNames`].
+    /// Answer to [`Request::SetTables`], [`Request::AddNames`] and [`Request::AddTables`].
     Report(Report),
     /// Answer to [`Request::TakeOver`].
     Handover(Box<Handover>),
@@ -388,6 +398,12 @@ mod tests {
         golden("names-requests-v1.json", &[names.unwrap()]);
         let report = Report { names: vec!["a container had flushed its table".into()], ..Report::default() };
         golden("names-replies-v1.json", &[Reply::Report(report)]);
+    }
+
+    #[test]
+    fn what_further_ports_add_to_version_1() {
+        let ports = vec![Reservation { protocol: Protocol::Tcp, port: 8080, host_ip: None }];
+        golden("ports-requests-v1.json", &[Request::AddTables(Box::new(Tables { ports, ..Tables::default() }))]);
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct State {
     // Before the sockets that they serve on: they stop first.
     relays: BTreeMap<Reservation, Relay>,
     ports: BTreeMap<Reservation, Vec<OwnedFd>>,
+    /// Some could not be had: they are tried again, and told, with every change.
+    lacks_ports: bool,
     room: Room,
     /// Names that others had cut off, for the next report.
     mended: Vec<String>,
@@ -78,8 +80,13 @@ impl State {
         let moved = self.moved(&tables.dns);
         self.shared.set_tables(Arc::new(tables.dns.clone()));
         self.servers.retain(|container, _| tables.dns.askers.contains_key(container));
+        let wanted: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
+        let relayed = tables.relayed.iter().chain(&tables.datagrams);
+        let served: BTreeSet<Reservation> = relayed.map(|relayed| relayed.reservation).collect();
+        self.relays.retain(|reservation, _| served.contains(reservation));
+        self.ports.retain(|reservation, _| wanted.contains(reservation));
         self.tables = Arc::new(tables);
-        self.follow(&moved)
+        self.follow(&moved, None)
     }
 
     /// Those of these askers that are new, or whose namespace is at another place.
@@ -89,8 +96,8 @@ impl State {
         moved.map(|(container, _)| *container).collect()
     }
 
-    /// Opens what the tables want and is not open.
-    fn follow(&mut self, moved: &BTreeSet<ContainerId>) -> Report {
+    /// Opens what the tables want and is not open; `added` is what has come to them, if that is all that has changed.
+    fn follow(&mut self, moved: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
         let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
         self.shared.set_servers(host_servers());
         // Where nothing has changed nothing is looked at: with every container all others would be. Each server is an asker's.
@@ -105,11 +112,8 @@ impl State {
                 report.containers.push(ContainerFailure { container, message: error.to_string() });
             }
         }
-        let wanted: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
-        let relayed = || tables.relayed.iter().chain(&tables.datagrams);
-        let served: BTreeSet<Reservation> = relayed().map(|relayed| relayed.reservation).collect();
-        self.relays.retain(|reservation, _| served.contains(reservation));
-        self.ports.retain(|reservation, _| wanted.contains(reservation));
+        let to_hold = added.filter(|_| !self.lacks_ports).unwrap_or(&tables);
+        let wanted: BTreeSet<Reservation> = to_hold.ports.iter().copied().collect();
         for &reservation in &wanted {
             if self.ports.contains_key(&reservation) {
                 continue;
@@ -123,11 +127,12 @@ impl State {
                 Err(error) => report.ports.push(PortFailure { reservation, message: error.to_string() }),
             }
         }
-        for Relayed { reservation, backends } in relayed() {
+        for Relayed { reservation, backends } in to_hold.relayed.iter().chain(&to_hold.datagrams) {
             if let Err(error) = self.ensure_relay(*reservation, backends) {
                 report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
             }
         }
+        self.lacks_ports = !report.ports.is_empty();
         (report.mesh, report.mended) = self.follow_mesh(tables.mesh.as_ref());
         report.names = std::mem::take(&mut self.mended);
         report
@@ -156,12 +161,12 @@ impl State {
         }
     }
 
-    /// Follows the tables before with further names.
-    pub(super) fn add_names(&mut self, names: resolve::Tables) -> Report {
-        let moved = self.moved(&names);
-        self.shared.add_names(names.clone());
-        Arc::make_mut(&mut self.tables).dns.extend(names);
-        self.follow(&moved)
+    /// Follows the tables before with further names and ports.
+    pub(super) fn add(&mut self, more: Tables) -> Report {
+        let moved = self.moved(&more.dns);
+        self.shared.add_names(more.dns.clone());
+        Arc::make_mut(&mut self.tables).extend(more.clone());
+        self.follow(&moved, Some(&more))
     }
 
     /// Has the mesh carried as it should be; where there is to be one, tells how it stands, and what others had changed of it.

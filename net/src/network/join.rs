@@ -1,11 +1,20 @@
 //! Further containers beside those of the plan in force, which are not looked at.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use super::{Loaded, Network, has_six};
-use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
-use crate::ruleset::{Ruleset, SetDelta, Sight};
+use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
+use crate::ruleset::{Flow, FlowGuards, Ruleset, SetDelta, Sight};
 use crate::{Error, netlink, nft};
+
+/// Whether a further port adds to the tables of a plan what it would have by itself. The first one brings rules, and while a task of another
+/// node drains, each counts among those that lead there.
+pub(super) fn takes_ports(plan: &NodePlan) -> bool {
+    let is_away = |address| plan.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(address));
+    !plan.ports.is_empty() && !plan.draining.iter().any(is_away)
+}
 
 impl Loaded {
     /// Its tables as they would be with nothing but this part of a plan.
@@ -23,21 +32,47 @@ impl Loaded {
         if part.attachments.iter().flat_map(|on| &on.addresses).any(|address| self.guards.knows(address)) {
             return None;
         }
+        if part.ports.iter().any(|port| !self.takes_ports || self.guards.publishes(port.protocol, port.published)) {
+            return None;
+        }
         let changes: Vec<_> = self.rulesets().zip(tables).map(|(all, more)| all.lacks(more)).collect::<Option<_>>()?;
         self.tables.values_mut().zip(&changes).for_each(|(table, changes)| table.add(changes));
         self.guards.add(part);
         Some(changes)
     }
+
+    /// Cuts the flows that had come to the ports of a part before it was [added](Self::add).
+    fn cut_flows_to(&self, part: &NodePlan) -> Result<(), Error> {
+        // There seldom is one, and to list the host's addresses is to look at every container's device.
+        let (new, local) = (FlowGuards::of(part), OnceCell::new());
+        let is_stale = |flow: Flow| {
+            let local = || local.get_or_init(netlink::local_addresses).as_ref();
+            new.publishes(flow.protocol, flow.port)
+                && local().is_ok_and(|local| self.guards.is_stale(flow, local, &BTreeSet::new()))
+        };
+        for family in Family::ALL {
+            if self.tables.contains_key(&Sight::Host(family)) && part.ports.iter().any(|port| port.is_on(family)) {
+                nft::cut_stale_flows(family, is_stale)?;
+            }
+        }
+        local.into_inner().transpose().map(drop)
+    }
 }
 
 impl Network {
     /// Does what [`apply`](Self::apply) would with the plan that was applied last and these further containers, which that plan does not
-    /// have, on these of its networks. Unless it says that it has, the whole plan is to be applied.
+    /// have, on these of its networks and with these ports. Unless it says that it has, the whole plan is to be applied.
     ///
     /// # Errors
     /// What is invalid, or what the kernel refused.
-    pub fn join(&self, networks: Vec<NetworkPlan>, attachments: Vec<AttachmentPlan>) -> Result<bool, Error> {
-        let part = &NodePlan { networks, attachments, ..NodePlan::empty(self.node_key.clone()) };
+    pub fn join(
+        &self,
+        networks: Vec<NetworkPlan>,
+        attachments: Vec<AttachmentPlan>,
+        ports: Vec<PortPlan>,
+    ) -> Result<bool, Error> {
+        let part = NodePlan { networks, attachments, ports, ..NodePlan::empty(self.node_key.clone()) };
+        let part = &*self.on_this_host(&part);
         part.validate()?;
         netlink::enable_forwarding(Family::V4)?;
         if has_six(part) {
@@ -72,6 +107,7 @@ impl Network {
         // Whoever else has changed something since may have changed this.
         let ours = loaded.generation.map(|known| known.wrapping_add(nft::commits().wrapping_sub(commits)));
         loaded.generation = ours.filter(|ours| nft::generation().ok() == Some(*ours));
+        loaded.cut_flows_to(part)?;
         loaded.current = true;
         Ok(true)
     }
@@ -79,13 +115,14 @@ impl Network {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
 
+    use model::Protocol;
     use proptest::prelude::*;
+    use proptest::sample::select;
 
     use super::*;
     use crate::plan::{Observed, sample};
-    use crate::ruleset::FlowGuards;
 
     /// All four tables, whatever this host has.
     fn whole(before: Option<&Loaded>, plan: &NodePlan) -> Loaded {
@@ -97,7 +134,14 @@ mod tests {
             }
         };
         let (tables, guards) = (Sight::ALL.map(table).into(), FlowGuards::of(plan));
-        Loaded { current: true, tables, guards, chains: BTreeMap::new(), generation: None }
+        Loaded {
+            current: true,
+            tables,
+            guards,
+            takes_ports: takes_ports(plan),
+            chains: BTreeMap::new(),
+            generation: None,
+        }
     }
 
     /// Container `c` alone on a network, with the addresses of that number.
@@ -122,23 +166,50 @@ mod tests {
         assert_eq!((10..100).filter(|&c| adds(part(&plan, &plan.networks[0], c, c))).count(), 64 - 4);
     }
 
+    /// Ports that lead nowhere yet; the samples have some of their numbers.
+    fn ports() -> impl Strategy<Value = Vec<PortPlan>> {
+        let protocols = select(vec![Protocol::Tcp, Protocol::Udp, Protocol::Sctp]);
+        let at = (protocols, 8077u16..8085, select(vec!["", "", "0.0.0.0", "::", "192.0.2.1"]));
+        let port = at.prop_map(|(protocol, published, address)| PortPlan {
+            protocol,
+            published,
+            host_ip: address.parse().ok(),
+            backends: Vec::new(),
+            snat: false,
+            affinity: false,
+        });
+        proptest::collection::vec(port, 0..3)
+    }
+
     proptest! {
         #[test]
         fn parts_add_up_to_the_whole(
             mut plan in prop_oneof![Just(sample::link_plan()), Just(sample::crossing_plan()), sample::small_plans()],
-            more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 2u8..80]), 1..5),
+            more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 2u8..80], ports()), 1..5),
+            (host_filters, drains) in any::<(bool, bool)>(),
         ) {
+            plan.host_filters = host_filters;
+            plan.draining.extend(drains.then_some(std::net::IpAddr::from([10, 9, 0, 70])));
             let (mut loaded, mut observed) = (whole(None, &plan), Observed::of(&plan, &BTreeSet::new()));
-            for (c, (n, number)) in (100..).zip(more) {
-                let part = plan.networks.get(n).map(|network| part(&plan, network, c, number));
-                let Some(part) = part.filter(|part| part.validate().is_ok()) else { continue };
+            for (c, (n, number, ports)) in (100..).zip(more) {
+                let Some(network) = plan.networks.get(n) else { continue };
+                let mut part = NodePlan { ports, host_filters, ..part(&plan, network, c, number) };
+                for port in part.ports.iter_mut().filter(|_| network.meets_host()) {
+                    port.backends = part.attachments[0].addresses.iter().map(|address| (*address, 80).into()).collect();
+                }
+                if part.validate().is_err() {
+                    continue;
+                }
                 let mut next = plan.clone();
                 next.attachments.extend(part.attachments.clone());
+                next.ports.extend(part.ports.clone());
                 let (before, after) = (whole(Some(&loaded), &plan), whole(Some(&loaded), &next));
                 let tables = loaded.tables_of(&part);
                 let changes = loaded.add(&part, &tables);
                 let is_lost = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address));
-                prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_lost);
+                let is_new = |new: &PortPlan| plan.ports.iter().all(|old| (old.protocol, old.published) != (new.protocol, new.published));
+                let fit = part.ports.iter().all(|port| before.takes_ports && is_new(port) && before.changes(&after).is_some());
+                prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_lost && fit);
                 let wanted = if changes.is_some() { &after } else { &before };
                 prop_assert!(loaded.is_same(wanted));
                 if let Some(changes) = changes {

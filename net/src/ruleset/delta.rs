@@ -54,8 +54,14 @@ impl Ruleset {
     /// Takes in what it [lacks](Self::lacks).
     pub(crate) fn add(&mut self, changes: &[SetDelta<'_>]) {
         for Set { name, elements, .. } in &mut self.sets {
-            for &new in changes.iter().filter(|change| change.set == name).flat_map(|change| &change.added) {
-                elements.insert(elements.partition_point(|known| known < new), new.clone());
+            let mut rest = changes.iter().find(|change| change.set == name).map_or(&[][..], |change| &change.added);
+            // The slots of a port are neighbours: what lies behind them is moved once, and not for each.
+            while let Some(&first) = rest.first() {
+                let at = elements.partition_point(|known| known <= first);
+                let (run, later) =
+                    rest.split_at(rest.partition_point(|&new| elements.get(at).is_none_or(|next| new < next)));
+                elements.splice(at..at, run.iter().copied().cloned());
+                rest = later;
             }
         }
     }

@@ -29,8 +29,8 @@ pub struct Flow {
     pub answered: bool,
 }
 
-/// An address of the host, or all of them, and a port.
-type PublishedAt = (Protocol, Option<IpAddr>, u16);
+/// A port, and an address of the host or all of them.
+type PublishedAt = (Protocol, u16, Option<IpAddr>);
 
 /// Where flows to this node's virtual addresses and published ports may lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl FlowGuards {
         let mut ports: BTreeMap<PublishedAt, BTreeSet<(IpAddr, u16)>> = BTreeMap::new();
         for port in &plan.ports {
             let backends = port.backends.iter().map(|backend| (backend.ip(), backend.port()));
-            ports.entry((port.protocol, port.host_address(), port.published)).or_default().extend(backends);
+            ports.entry((port.protocol, port.published, port.host_address())).or_default().extend(backends);
         }
         let here: BTreeSet<IpAddr> = plan.attachments.iter().flat_map(|on| on.addresses.iter().copied()).collect();
         let is_followed = |address: &&IpAddr| !here.contains(address) || plan.draining.contains(address);
@@ -73,9 +73,17 @@ impl FlowGuards {
             || [&self.here, &self.followed, &self.lost].iter().any(|all| all.contains(address))
     }
 
-    /// Takes in further containers here, whose addresses it did not [know](Self::knows).
+    /// Whether a port of this number is published, on whichever address.
+    pub(crate) fn publishes(&self, protocol: Protocol, port: u16) -> bool {
+        let next = self.ports.range((protocol, port, None)..).next();
+        next.is_some_and(|((of, number, _), _)| (*of, *number) == (protocol, port))
+    }
+
+    /// Takes in further containers here and their ports, which it did not [know](Self::knows) nor [publish](Self::publishes).
     pub(crate) fn add(&mut self, part: &NodePlan) {
-        self.here.extend(part.attachments.iter().flat_map(|on| &on.addresses));
+        let Self { here, ports, .. } = Self::of(part);
+        self.here.extend(here);
+        self.ports.extend(ports);
     }
 
     /// Whether nothing is guarded.
@@ -113,7 +121,7 @@ impl FlowGuards {
         if !translated && !local.contains(&flow.destination) {
             return false;
         }
-        let at = |address| self.ports.get(&(flow.protocol, address, flow.port));
+        let at = |address| self.ports.get(&(flow.protocol, flow.port, address));
         let backends = at(Some(flow.destination)).or_else(|| at(None));
         backends.is_some_and(|backends| !backends.contains(&(flow.answerer, flow.answer_port)))
     }
