@@ -45,7 +45,7 @@ lint: ## Formatting and clippy
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
-	cargo run --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
+	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
 
 sim-scale: ## Time and memory of a leader that brings 10,000 to 1,000,000 tasks to run, as JSON lines
 	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p chaos-tests --bin sim -- --scale $$tasks || exit 1; done

@@ -11,8 +11,8 @@ use chaos_tests::{Failure, Run, scale, simulate};
 const SEEDS: u64 = 500;
 /// Runs that each mutant may survive but the last.
 const SEEDS_OF_A_MUTANT: u64 = 400;
-/// Nodes of a large cluster; `sim --nodes N` has more.
-const MANY: u64 = 40;
+/// Nodes of large clusters; `sim --nodes N` has more.
+const MANY: [u64; 2] = [40, 100];
 
 /// The outcomes of `run` for all numbers below `count`, worked out on all processors.
 fn each<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
@@ -39,7 +39,7 @@ fn seeds_converge() {
 
 #[test]
 fn dozens_of_nodes_converge() {
-    demand(each(2, |seed| simulate(Run { seed, nodes: Some(MANY), mutant: None }).err()));
+    demand(each(2, |seed| simulate(Run { seed, nodes: Some(MANY[seed as usize]), mutant: None }).err()));
 }
 
 #[test]
