@@ -67,7 +67,8 @@ bench-net: build ## Print how the network compares with its peers as JSON lines
 
 bench-swarm: build ## Print ratios against Docker Swarm, on hosts of their own, as JSON lines
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
-	cargo build --release --locked -q -p api --example commits
+	@# Built for speed: what it takes of the processors the cluster does not have.
+	CARGO_PROFILE_RELEASE_OPT_LEVEL=3 cargo build --release --locked -q -p api --example commits
 	@scripts/bench-swarm $(ORCA)
 
 bench-images: build ## Print what builds, pulls and images between nodes take as JSON lines

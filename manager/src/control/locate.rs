@@ -1,7 +1,5 @@
 //! Where the container of a task is.
 
-use std::sync::Arc;
-
 use api::control::LocateReply;
 use model::{Task, TaskState};
 use tonic::Status;
@@ -16,7 +14,7 @@ const BEGIN: usize = 3;
 /// The container that a name means, in this order: an id, a name of a task or its container, the beginning of an id.
 pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
     let bare = name.strip_prefix('/').unwrap_or(name);
-    let tasks = state.tasks.values().map(Arc::as_ref);
+    let tasks = state.tasks.in_order();
     let tasks = tasks.filter_map(|task| Some((task, task.status.container.as_ref()?.id.to_string())));
     let tasks: Vec<(&Task, String)> = tasks.collect();
     let found = tasks.iter().find(|(task, container)| task.id.to_string() == bare || container == bare);

@@ -42,6 +42,14 @@ impl<T> Recent<T> {
     }
 }
 
+impl<T: PartialEq> Recent<T> {
+    /// Whether it is among them.
+    pub fn contains(&self, item: &T) -> bool {
+        // Whole pages are searched many times as fast, but the first may have what is forgotten.
+        self.full.iter().chain([&self.last]).any(|page| page.contains(item)) && self.iter().any(|kept| kept == item)
+    }
+}
+
 /// Where pages begin depends on when a state was restored, and means nothing.
 impl<T: PartialEq> PartialEq for Recent<T> {
     fn eq(&self, other: &Self) -> bool {

@@ -16,7 +16,7 @@ impl Requests {
 
     /// Whether it has changed the state.
     pub fn has(&self, number: u64) -> bool {
-        number != 0 && self.numbers().any(|known| known == number)
+        number != 0 && self.0.contains(&number)
     }
 
     /// All of them, the oldest first.

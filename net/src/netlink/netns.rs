@@ -10,6 +10,7 @@ use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
+use rustix::fs::{Mode, OFlags};
 
 use super::link;
 use super::message::Batch;
@@ -83,13 +84,34 @@ pub(super) fn prepare() -> Result<(), Error> {
     let mut batch = Batch::default();
     link::set_up(&mut batch, link::LOOPBACK);
     Netlink::route()?.execute(&batch, &[])?;
-    sysctl_if_present("net/ipv6/conf/default/disable_ipv6", "1")?;
-    for name in ["all", "default"] {
-        // The host forwards between addresses of one device and must not be believed to know a better way.
-        sysctl(&format!("net/ipv4/conf/{name}/accept_redirects"), "0")?;
+    // In the host's /proc the names of each namespace would stay in the kernel's cache, and be passed by every later look-up there.
+    let own = own_proc();
+    let quietly = |name: &str, value: &str| {
+        let flags = OFlags::WRONLY | OFlags::CLOEXEC;
+        let file = rustix::fs::openat(own.as_ref()?, format!("sys/{name}"), flags, Mode::empty()).ok()?;
+        rustix::io::write(file, value.as_bytes()).ok()
+    };
+    let six = "net/ipv6/conf/default/disable_ipv6";
+    if quietly(six, "1").is_none() {
+        sysctl_if_present(six, "1")?;
     }
-    sysctl("net/ipv4/ip_unprivileged_port_start", "0")?;
-    sysctl("net/ipv4/ping_group_range", "0 2147483647")
+    let parameters = [
+        // The host forwards between addresses of one device and must not be believed to know a better way.
+        ("net/ipv4/conf/all/accept_redirects", "0"),
+        ("net/ipv4/conf/default/accept_redirects", "0"),
+        ("net/ipv4/ip_unprivileged_port_start", "0"),
+        ("net/ipv4/ping_group_range", "0 2147483647"),
+    ];
+    let mut left = parameters.into_iter().filter(|(name, value)| quietly(name, value).is_none());
+    left.try_for_each(|(name, value)| sysctl(name, value))
+}
+
+/// A /proc that is mounted nowhere and goes with its descriptor, where the kernel allows one.
+fn own_proc() -> Option<std::os::fd::OwnedFd> {
+    use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
+    let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC).ok()?;
+    fsconfig_create(&context).ok()?;
+    fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty()).ok()
 }
 
 /// Unbinds a namespace and removes its file; it ends with its last process. One that is gone is no error.

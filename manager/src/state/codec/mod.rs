@@ -71,19 +71,20 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// What is wrong with them.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     let envelope = Envelope::decode(bytes)?;
-    check(LEVEL, ENTRY, bytes, envelope.encoded_len())?;
+    let mut is_whole = envelope.encoded_len() == bytes.len();
     let Envelope { format, now, commands: encoded, by, request } = envelope;
     from_wire::check_format(format)?;
-    let (mut commands, mut is_checked) = (Vec::new(), false);
-    for encoded in &encoded {
+    let commands = encoded.iter().try_fold(Vec::new(), |mut commands, encoded| {
         let command = wire::Command::decode(encoded.as_slice())?;
-        if !is_checked && command.encoded_len() != encoded.len() {
-            check_known(LEVEL, ENTRY, bytes)?;
-            is_checked = true;
-        }
+        is_whole &= command.encoded_len() == encoded.len();
         commands.push(Command::try_from(command)?.sharing(commands.last()));
+        Ok::<_, CodecError>(commands)
+    });
+    // That a newer release has written it may be why a command is not understood, and says more.
+    if !is_whole || commands.is_err() {
+        check_known(LEVEL, ENTRY, bytes)?;
     }
-    Ok(Entry { now: Timestamp(now), by, request, commands })
+    Ok(Entry { now: Timestamp(now), by, request, commands: commands? })
 }
 
 /// Refuses a message of which a part was dropped: what is understood whole is as long when it is written again.
