@@ -1,7 +1,7 @@
 //! Size instead of chaos: what a large cluster costs its leader, from the submission of services until every task runs.
 //!
 //! The leader does all that it does in a real cluster, in that order: requests, plans and reports are written as entries of the log,
-//! read back and applied; nodes that a change concerns are told what is new for them. As there, it plans on one thread while another
+//! read back and applied; nodes that a change concerns are told what is new for them. As there, it plans while it
 //! tells nodes and takes their reports. The agents carry out at once what they are told, and say so in two steps. Tasks are on their hosts'
 //! networks. Nothing breaks, and there is no clock: who calls [`run`] may look at one.
 
@@ -37,18 +37,21 @@ pub struct Outcome {
     pub bytes: u64,
 }
 
+/// Does two things that share nothing, at once if it can.
+pub type Both = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
+
 /// Brings so many tasks to run, on a hundredth as many nodes.
 ///
 /// # Errors
 /// What went wrong.
-pub fn run(tasks: u32) -> Result<Outcome, String> {
+pub fn run(tasks: u32, both: Both) -> Result<Outcome, String> {
     let (nodes, services) = (tasks.div_ceil(TOGETHER), tasks.div_ceil(TOGETHER));
     let mut cluster = Cluster::new(nodes)?;
     for number in 0..services {
         let ids = IdSource::new(cluster.ids.draw());
         cluster.commit(vec![Command::CreateService { spec: Box::new(service(number)), ids }])?;
     }
-    while cluster.turn()? {}
+    while cluster.turn(both)? {}
     let running = cluster.state.tasks.values().filter(|task| task.status.state == TaskState::Running).count();
     let wanted = services * TOGETHER;
     if running != wanted as usize {
@@ -141,16 +144,13 @@ impl Cluster {
     }
 
     /// One plan, while nodes are told; whether there is more to do.
-    fn turn(&mut self) -> Result<bool, String> {
+    fn turn(&mut self, both: Both) -> Result<bool, String> {
         let (mut agenda, mut ids) = (std::mem::take(&mut self.agenda), self.ids);
         let (state, now) = (self.state.clone(), self.now);
-        let planned = std::thread::scope(|scope| {
-            let planner = scope.spawn(|| lead(&mut agenda, &state, now, &mut ids));
-            self.tell()?;
-            planner.join().map_err(|_| "planning has panicked")?
-        })?;
+        let (mut planned, mut told) = (Ok(None), Ok(()));
+        both(&mut || planned = lead(&mut agenda, &state, now, &mut ids), &mut || told = self.tell());
         (self.agenda, self.ids) = (agenda, ids);
-        if let Some(entry) = planned {
+        if let Some(entry) = told.and(planned)? {
             self.take(&entry)?;
         }
         Ok(self.agenda.taken() || self.state.version != state.version)

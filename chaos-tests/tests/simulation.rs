@@ -65,6 +65,10 @@ fn every_mutant_is_caught() {
 /// What it costs is measured by `make sim-scale`.
 #[test]
 fn a_leader_brings_ten_thousand_tasks_to_run() {
-    let outcome = scale::run(10_000).unwrap();
+    let in_turn: scale::Both = |one, other| {
+        one();
+        other();
+    };
+    let outcome = scale::run(10_000, in_turn).unwrap();
     assert_eq!((outcome.tasks, outcome.nodes), (10_000, 100));
 }

@@ -49,13 +49,20 @@ fn search(seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, Str
 
 fn measure(tasks: u32) -> Result<String, String> {
     let begin = Instant::now();
-    let scale::Outcome { nodes, services, tasks, entries, bytes } = scale::run(tasks)?;
+    let scale::Outcome { nodes, services, tasks, entries, bytes } = scale::run(tasks, at_once)?;
     let seconds = begin.elapsed().as_secs_f64();
     let (each, log, peak) = (seconds * 1e6 / f64::from(tasks), bytes >> 20, peak_memory()? >> 10);
     Ok(format!(
         "{{\"tasks\":{tasks},\"nodes\":{nodes},\"services\":{services},\"seconds\":{seconds:.2},\
          \"microseconds_a_task\":{each:.1},\"peak_memory_mib\":{peak},\"entries\":{entries},\"log_mib\":{log}}}"
     ))
+}
+
+fn at_once(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+    std::thread::scope(|scope| {
+        scope.spawn(one);
+        other();
+    });
 }
 
 /// Most memory that this process has had, in KiB.
