@@ -235,14 +235,13 @@ fn running(cluster: &Cluster, name: &str) -> Vec<String> {
     found
 }
 
-/// With `ORCA_PREVIOUS=/path/to/orca` the nodes begin as that program, of the level before, and do not only play it.
+/// With `ORCA_PREVIOUS=/path/to/orca` the nodes begin as that earlier build, held to the level before.
 #[test]
 fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     let before = (api::levels::LEVEL - 1).to_string();
-    let (program, args) = match std::env::var_os("ORCA_PREVIOUS") {
-        Some(path) => (std::fs::canonicalize(path).unwrap(), Vec::new()),
-        None => (PathBuf::from(env!("CARGO_BIN_EXE_orca")), vec!["--feature-level", before.as_str()]),
-    };
+    let previous = std::env::var_os("ORCA_PREVIOUS").map(|path| std::fs::canonicalize(path).unwrap());
+    let program = previous.unwrap_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_orca")));
+    let args = ["--feature-level", before.as_str()];
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::empty(&program, None);
     (0..4).for_each(|_| cluster.add(&args));
