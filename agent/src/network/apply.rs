@@ -16,7 +16,7 @@ use super::denied::denied;
 use super::examine::of_connections;
 use super::joining::joining;
 use super::obstacles::stranded;
-use super::{Networks, Snapshot, plan};
+use super::{Networks, OwnedInputs, plan};
 use crate::executor::blocking;
 use crate::{Error, Result};
 
@@ -32,7 +32,7 @@ const REST: u32 = 100;
 /// A plan of which all is in force.
 struct Basis {
     /// What it was made from.
-    from: Snapshot,
+    from: OwnedInputs,
     networks: Vec<NetworkPlan>,
 }
 
@@ -175,7 +175,7 @@ impl Networks {
         }
         let networks = self.clone();
         let planned = blocking("planning the node's network", move || {
-            let mut from = networks.snapshot();
+            let mut from = networks.owned_inputs();
             from.left_out = Arc::new(networks.obstacles(&networks.inputs_of(&from)));
             let inputs = &networks.inputs_of(&from);
             let mut node_plan = plan::plan(inputs);
@@ -220,7 +220,7 @@ impl Networks {
     /// Brings in the containers that have come, if that is all there is to do. Whatever goes wrong is left to an application of the
     /// whole, which mends it or tells whom it concerns.
     async fn join(&self, before: Basis) -> Option<(Basis, net::netd::Report)> {
-        let from = self.snapshot();
+        let from = self.owned_inputs();
         let (part, names) = joining(&self.inputs_of(&before.from), &before.networks, &self.inputs_of(&from))?;
         let (kernel, more) = (self.kernel.clone(), Tables::new(names, &part));
         let joined =

@@ -108,7 +108,7 @@ struct State {
 }
 
 /// What of [`Inputs`] changes, at one moment.
-struct Snapshot {
+struct OwnedInputs {
     assigned: Arc<Assignments>,
     own: Arc<BTreeMap<NetworkId, LocalNetwork>>,
     left_out: Arc<BTreeMap<NetworkId, String>>,
@@ -536,21 +536,21 @@ impl Networks {
         state.assigned = Arc::new(assigned);
     }
 
-    fn snapshot(&self) -> Snapshot {
+    fn owned_inputs(&self) -> OwnedInputs {
         let (assigned, own, left_out, active) = {
             let state = self.state();
             (state.assigned.clone(), state.own.clone(), state.left_out.clone(), state.active.clone())
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
-        Snapshot { assigned, own, left_out, active, mtu }
+        OwnedInputs { assigned, own, left_out, active, mtu }
     }
 
-    fn inputs_of<'a>(&'a self, Snapshot { assigned, own, left_out, active, mtu }: &'a Snapshot) -> Inputs<'a> {
+    fn inputs_of<'a>(&'a self, OwnedInputs { assigned, own, left_out, active, mtu }: &'a OwnedInputs) -> Inputs<'a> {
         Inputs { mtu: *mtu, node: self.node, key: &self.key, bridge: &self.bridge, own, assigned, left_out, active }
     }
 
     fn inputs<T>(&self, use_them: impl FnOnce(&Inputs<'_>) -> T) -> T {
-        use_them(&self.inputs_of(&self.snapshot()))
+        use_them(&self.inputs_of(&self.owned_inputs()))
     }
 }
 
