@@ -120,7 +120,7 @@ async fn run(
     let (says, said) = watch::channel(untold);
     let end = tokio::select! {
         biased;
-        _ = &mut claim.superseded => Some(Status::aborted("a newer session of this node has taken over")),
+        _ = &mut claim.superseded => Some(superseded()),
         () = term_ends(&shared, term) => Some(Status::unavailable("this manager no longer leads: try another one")),
         end = receive(&shared, node, incoming, (&beats, &says), &note) => end.err(),
         end = describe(&shared, node, said) => Some(end),
@@ -131,6 +131,10 @@ async fn run(
     if let Some((status, place)) = end.zip(last_word) {
         place.send(Err(status));
     }
+}
+
+fn superseded() -> Status {
+    Status::aborted("a newer session of this node has taken over")
 }
 
 async fn term_ends(shared: &Shared, term: u64) {
@@ -258,8 +262,9 @@ async fn send(
             outgoing.send(message(ToAgent::Lease(Lease { heartbeat, duration }))).await.ok()?;
         }
         tokio::select! {
+            // News end with the place, which may be seen here first.
             changed = news.changed() => if changed.is_err() {
-                return Some(Status::unavailable("this manager has stopped"));
+                return Some(superseded());
             },
             // Its sender lives as long as the session.
             _ = beats.changed(), if needs_lease => {}

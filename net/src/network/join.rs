@@ -166,6 +166,15 @@ mod tests {
         assert_eq!((10..100).filter(|&c| adds(part(&plan, &plan.networks[0], c, c))).count(), 64 - 4);
     }
 
+    /// Its ports would be led to the other node.
+    #[test]
+    fn the_address_of_a_task_at_another_node_takes_the_whole_plan() {
+        let plan = sample::crossing_plan();
+        let (mut loaded, part) = (whole(None, &plan), part(&plan, &plan.networks[0], 100, 70));
+        let tables = loaded.tables_of(&part);
+        assert!(loaded.add(&part, &tables).is_none());
+    }
+
     /// Ports that lead nowhere yet; the samples have some of their numbers.
     fn ports() -> impl Strategy<Value = Vec<PortPlan>> {
         let protocols = select(vec![Protocol::Tcp, Protocol::Udp, Protocol::Sctp]);
@@ -185,7 +194,7 @@ mod tests {
         #[test]
         fn parts_add_up_to_the_whole(
             mut plan in prop_oneof![Just(sample::link_plan()), Just(sample::crossing_plan()), sample::small_plans()],
-            more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 2u8..80], ports()), 1..5),
+            more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 69u8..72, 2u8..80], ports()), 1..5),
             (host_filters, drains) in any::<(bool, bool)>(),
         ) {
             plan.host_filters = host_filters;
@@ -206,10 +215,11 @@ mod tests {
                 let (before, after) = (whole(Some(&loaded), &plan), whole(Some(&loaded), &next));
                 let tables = loaded.tables_of(&part);
                 let changes = loaded.add(&part, &tables);
-                let is_lost = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address));
+                let is_away = |address| plan.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(address));
+                let is_elsewhere = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address) || is_away(address));
                 let is_new = |new: &PortPlan| plan.ports.iter().all(|old| (old.protocol, old.published) != (new.protocol, new.published));
                 let fit = part.ports.iter().all(|port| before.takes_ports && is_new(port) && before.changes(&after).is_some());
-                prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_lost && fit);
+                prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_elsewhere && fit);
                 let wanted = if changes.is_some() { &after } else { &before };
                 prop_assert!(loaded.is_same(wanted));
                 if let Some(changes) = changes {

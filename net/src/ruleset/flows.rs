@@ -41,6 +41,8 @@ pub struct FlowGuards {
     draining: BTreeSet<IpAddr>,
     /// Containers here.
     here: BTreeSet<IpAddr>,
+    /// Tasks at other nodes that ports lead to, whether they are on a network of this node or not.
+    away: BTreeSet<IpAddr>,
     /// Tasks whose flows nobody may end but this: all at other nodes, and those that drain.
     followed: BTreeSet<IpAddr>,
     /// Those that were given up with their nodes.
@@ -63,6 +65,7 @@ impl FlowGuards {
             draining: plan.draining.clone(),
             followed: plan.running.iter().filter(is_followed).copied().collect(),
             lost: plan.lost.clone(),
+            away: plan.crossing().iter().flat_map(|(_, crossing)| crossing.away.keys().copied()).collect(),
             here,
         }
     }
@@ -70,7 +73,7 @@ impl FlowGuards {
     /// Whether an address is a container's, a task's or a virtual one.
     pub(crate) fn knows(&self, address: &IpAddr) -> bool {
         self.vips.contains_key(address)
-            || [&self.here, &self.followed, &self.lost].iter().any(|all| all.contains(address))
+            || [&self.here, &self.away, &self.followed, &self.lost].iter().any(|all| all.contains(address))
     }
 
     /// Whether a port of this number is published, on whichever address.
