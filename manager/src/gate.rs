@@ -14,7 +14,7 @@ use api::listener::Caller as Connected;
 use api::remote::ClientConfig;
 use api::tls::CertificateDer;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, BodyStream, Full, Limited, StreamBody};
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -138,6 +138,7 @@ impl Gate {
         access::check(&path, caller).map_err(Status::permission_denied)?;
         request.extensions_mut().insert(caller);
         if !access::is_the_leaders(&path) {
+            let request = request.map(|body| self.while_allowed(body, &origin, path));
             return answer(&mut self.inner, request).await;
         }
         if access::is_a_stream(&path) {
@@ -150,6 +151,19 @@ impl Gate {
         let longest = if caller == Caller::Stranger { STRANGERS } else { MESSAGE_MAX };
         let answer = self.serve_by_leader(request, &origin, longest).await?;
         Ok(if access::goes_on(&path) { self.while_known(answer, &origin, &path) } else { answer })
+    }
+
+    /// A stream of which each piece is let in as a request would be: a manager that is removed has said its last word.
+    fn while_allowed(&self, body: Body, origin: &Origin, path: String) -> Body {
+        let Origin::Network(Some(certificate)) = origin else { return body };
+        let Some(peer) = peer(certificate) else { return body };
+        let store = Arc::downgrade(&self.shared.store);
+        let check = move |frame| {
+            let state = store.upgrade().ok_or_else(|| Status::unavailable("this manager has stopped"))?.snapshot();
+            let allowed = access::identify(&state, &peer, &path).and_then(|caller| access::check(&path, caller));
+            allowed.map_err(Status::permission_denied).and(frame)
+        };
+        Body::new(StreamBody::new(futures::StreamExt::map(BodyStream::new(body), check)))
     }
 
     /// An answer that goes on for as long as who has asked is a node of the cluster: one that is removed is to hear no more of it.

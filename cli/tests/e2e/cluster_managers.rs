@@ -190,4 +190,28 @@ fn noise_on_every_port_harms_nobody() {
     });
     let other = cluster.host(2).ok(&["ps", "-q", "--no-trunc"]);
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
+    // Nor is a manager's good for longer than it is one, on a stream that it has opened before.
+    first.ok(&["node", "promote", "host2"]);
+    cluster.wait_for("two managers", || managers(&cluster, 1) == 2);
+    let manager = identity(cluster.host(2));
+    let demote = || {
+        first.ok(&["node", "demote", "host2"]);
+        cluster.wait_for("one manager", || node_ls(first) == ["host1 Ready Active Leader", "host2 Ready Active"]);
+    };
+    cluster
+        .host(2)
+        .on_its_network(|| tokio::runtime::Runtime::new().unwrap().block_on(outstay(manager, &address, demote)));
+}
+
+/// Has a manager open a stream for entries, and use it only when it is none any more.
+async fn outstay(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
+    let (config, address) = (manager.client().unwrap().into(), format!("{other}:2377").parse().unwrap());
+    let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();
+    let (sender, messages) = futures::channel::mpsc::unbounded();
+    let mut client = api::swarm::raft_client::RaftClient::new(channel);
+    let mut answers = client.appends(messages).await.unwrap().into_inner();
+    demote();
+    sender.unbounded_send(api::swarm::RaftMessage { format: 1, ..Default::default() }).unwrap();
+    let status = answers.message().await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::directory::Directory;
 use super::group;
 use super::key::RaftKey;
+use super::leadership::{self, HEARTBEAT_MS, Leadership, is_alone};
 use super::log::{self, Log};
 use super::machine::Machine;
 use super::network::{Network, Peers};
@@ -38,13 +39,8 @@ const RESERVE: u64 = 8 << 20;
 const PLENTY: u64 = 1 << 30;
 /// How long a look at such a disk is good for.
 const LOOK: Duration = Duration::from_millis(100);
-/// Least time between two looks at who leads, as long as somebody does.
-const CALM: Duration = Duration::from_millis(5);
 /// How long a start may take.
 const START: Duration = Duration::from_secs(60);
-/// How long a lone manager waits before it asks to lead again.
-const LONE_ELECTION_RETRY: Duration = Duration::from_secs(1);
-
 /// A leader that most members have answered within this time was no other's follower then.
 const CONFIRMED: Duration = Duration::from_secs(1);
 
@@ -74,26 +70,6 @@ pub struct Member {
     pub votes: bool,
     /// It has answered the leader lately; only the leader knows, others say that all have.
     pub answers: bool,
-}
-
-/// This manager's part in the group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Leadership {
-    /// Another manager leads, or none.
-    Follows {
-        /// Where the other one listens.
-        leader: Option<String>,
-    },
-    /// It leads in this term, and has applied everything of the terms before.
-    Leads {
-        /// The term.
-        term: u64,
-    },
-    /// Raft has ended.
-    Stopped {
-        /// Why.
-        reason: String,
-    },
 }
 
 /// One manager's member of the Raft group.
@@ -359,8 +335,8 @@ fn free_bytes(dir: &Path) -> Result<u64, Error> {
 pub(super) fn config() -> Config {
     Config {
         cluster_name: "orca".into(),
-        // Idle managers do little else. Others look for a leader after the longer timeout and one of their own.
-        heartbeat_interval: 150,
+        heartbeat_interval: HEARTBEAT_MS,
+        // Others look for a leader after the longer timeout and one of their own.
         election_timeout_min: 400,
         election_timeout_max: 700,
         enable_pre_vote: Some(true),
@@ -373,7 +349,7 @@ pub(super) fn config() -> Config {
         max_in_snapshot_log_to_keep: 1_000,
         // For each MiB of one.
         install_snapshot_timeout: 10_000,
-        // Timers are of use only with other managers: a lone one leads without being woken fifty times a second.
+        // Turned on for who may have to stand for election.
         enable_tick: false,
         ..Config::default()
     }
@@ -408,7 +384,7 @@ async fn run(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, E
         }
     };
     let (sender, mut leadership) = watch::channel(Leadership::Follows { leader: None });
-    tokio::spawn(watch_leadership(raft.clone(), directory.clone(), sender));
+    tokio::spawn(leadership::follow(raft.clone(), directory.clone(), sender));
     if is_alone(&raft) {
         let leads = leadership.wait_for(|now| !matches!(now, Leadership::Follows { .. }));
         let waited = tokio::time::timeout(START, leads).await.map(|_| ());
@@ -464,66 +440,4 @@ async fn start_openraft(network: Network, log: &Log, machine: Machine, joins: bo
     }
     recovered.map_err(|_| Error::NotReady { seconds: START.as_secs() })?;
     Ok(raft)
-}
-
-/// Whether it is the only one that votes. One that nobody has made a member yet is not.
-fn is_alone(raft: &OpenRaft) -> bool {
-    raft.voter_ids().eq([*raft.node_id()])
-}
-
-fn address_of_leader(metrics: &openraft::RaftMetrics<Types>, directory: &Directory) -> Option<String> {
-    let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
-    directory.address(leader).map(|address| address.to_string())
-}
-
-/// Tells of changes; turns timers on as soon as there is another manager.
-async fn watch_leadership(raft: OpenRaft, directory: Arc<Directory>, leadership: watch::Sender<Leadership>) {
-    let mut metrics = raft.metrics();
-    loop {
-        let now = {
-            let metrics = metrics.borrow_and_update();
-            // openraft goes on with the connections that it has when a member moves.
-            for (id, address) in metrics.membership_config.membership().nodes() {
-                directory.list(*id, &address.0);
-            }
-            let term = metrics.current_term;
-            let caught_up = metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term);
-            match (&metrics.running_state, metrics.state) {
-                (Err(fatal), _) => Leadership::Stopped { reason: fatal.to_string() },
-                (Ok(()), ServerState::Leader) if caught_up => Leadership::Leads { term },
-                (Ok(()), ServerState::Leader) => Leadership::Follows { leader: None },
-                (Ok(()), _) => Leadership::Follows { leader: address_of_leader(&metrics, &directory) },
-            }
-        };
-        let is_new = leadership.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now.clone();
-            changed
-        });
-        let is_calm = !is_new && !matches!(now, Leadership::Follows { leader: None });
-        let alone = is_alone(&raft);
-        // One that is to vote next is heard only while there are heartbeats.
-        raft.runtime_config().tick(!alone || raft.learner_ids().next().is_some());
-        let changed = match now {
-            Leadership::Stopped { .. } => return,
-            Leadership::Follows { .. } if alone => {
-                match tokio::time::timeout(LONE_ELECTION_RETRY, metrics.changed()).await {
-                    Ok(changed) => changed.is_ok(),
-                    Err(_) => raft.is_leader() || raft.trigger().elect(false).await.is_ok(),
-                }
-            }
-            _ => {
-                // Every entry changes the metrics, and hardly any who leads.
-                if is_calm {
-                    tokio::time::sleep(CALM).await;
-                }
-                metrics.changed().await.is_ok()
-            }
-        };
-        if !changed {
-            let reason = "it was shut down".to_owned();
-            leadership.send_replace(Leadership::Stopped { reason });
-            return;
-        }
-    }
 }

@@ -8,10 +8,12 @@
 //! - `runtime`: what it all runs on · `simulated`: the same files once more, on a virtual clock
 //! - `record`: what is written · `seal`, `key`: how it is encrypted · `network`, `pace`, `directory`, `service`, `wire`: other managers
 
+mod appends;
 mod directory;
 mod disk;
 mod group;
 mod key;
+mod leadership;
 mod log;
 mod machine;
 mod member;
@@ -36,7 +38,8 @@ use std::sync::Arc;
 
 pub use group::missed;
 pub use key::{FORMAT as KEY_FORMAT, RaftKey};
-pub use member::{Leadership, Member, Raft, RaftConfig};
+pub use leadership::Leadership;
+pub use member::{Member, Raft, RaftConfig};
 pub use network::Peers;
 pub use service::PeerApi;
 pub use wire::FORMAT as MESSAGE_FORMAT;

@@ -9,9 +9,9 @@ use api::client::MESSAGE_MAX;
 use api::remote::ClientConfig;
 use api::swarm::RaftMessage;
 use api::swarm::raft_client::RaftClient;
-use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use futures::{Stream, TryFutureExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use super::appends::Appends;
 use super::directory::Directory;
 use super::pace::{patience, spared, stands_still};
 use super::record;
@@ -82,6 +83,7 @@ pub struct Peer {
     directory: Arc<Directory>,
     /// The connection, and to where.
     client: Option<(SocketAddr, RaftClient<Channel>)>,
+    appends: Appends,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -90,7 +92,8 @@ impl RaftNetworkFactory<Types> for Network {
     /// openraft asks for one each for entries, heartbeats and raft snapshots: each has its own connection, and none waits for another.
     async fn new_client(&mut self, target: u64, address: &Address) -> Peer {
         self.directory.list(target, &address.0);
-        Peer { id: self.id, target, peers: self.peers.clone(), directory: self.directory.clone(), client: None }
+        let (peers, directory) = (self.peers.clone(), self.directory.clone());
+        Peer { id: self.id, target, peers, directory, client: None, appends: Appends::Closed }
     }
 }
 
@@ -109,19 +112,19 @@ impl Peer {
         if self.client.as_ref().is_none_or(|(at, _)| *at != address) {
             let client = RaftClient::new(api::remote::lazy_manager(address, self.peers.tls()));
             let client = client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX);
-            self.client = Some((address, client));
+            (self.client, self.appends) = (Some((address, client)), Appends::Closed);
         }
         self.client.as_ref().map(|(_, client)| client.clone())
     }
 
-    async fn call<A: Message + Default, F: Future<Output = Called>>(
-        &mut self,
+    async fn call<'a, A: Message + Default, F: Future<Output = Called>>(
+        &'a mut self,
         action: RPCTypes,
         patience: Duration,
-        call: impl FnOnce(RaftClient<Channel>) -> F,
+        call: impl FnOnce(RaftClient<Channel>, &'a mut Appends) -> F,
     ) -> Result<A, RPCError<Types>> {
         let client = self.client().ok_or_else(|| Unreachable::from_string("its address is not known"))?;
-        let answer = match tokio::time::timeout(patience, call(client)).await {
+        let answer = match tokio::time::timeout(patience, call(client, &mut self.appends)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unavailable => {
                 return Err(Unreachable::from_string(status.message()).into());
@@ -156,7 +159,7 @@ impl RaftNetworkV2<Types> for Peer {
         let is_heartbeat = request.entries.is_empty();
         let message = self.message(&AppendMessage::from(request));
         let patience = if is_heartbeat { option.soft_ttl() } else { patience(message.body.len()) };
-        let call = |mut client: RaftClient<Channel>| async move { client.append(message).await };
+        let call = |client, appends| Appends::ask(appends, client, message).map_ok(Response::new);
         let answer: AppendAnswer = self.call(RPCTypes::AppendEntries, patience, call).await?;
         answer.try_into().map_err(broken)
     }
@@ -175,7 +178,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
-        let call = |mut client: RaftClient<Channel>| async move { client.vote(message).await };
+        let call = |mut client: RaftClient<Channel>, _| async move { client.vote(message).await };
         let answer: VoteAnswer = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
         answer.try_into().map_err(broken)
     }
@@ -186,7 +189,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
-        let call = |mut client: RaftClient<Channel>| async move { client.pre_vote(message).await };
+        let call = |mut client: RaftClient<Channel>, _| async move { client.pre_vote(message).await };
         let answer: VoteAnswer = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
         answer.try_into().map_err(broken)
     }
@@ -211,7 +214,7 @@ impl RaftNetworkV2<Types> for Peer {
         let (taken, left) = watch::channel(count + 1);
         let messages = std::iter::once(head).chain(chunks).inspect(move |_| taken.send_modify(|left| *left -= 1));
         let stream = futures::stream::iter(messages);
-        let call = |mut client: RaftClient<Channel>| async move { client.snapshot(stream).await };
+        let call = |mut client: RaftClient<Channel>, _| async move { client.snapshot(stream).await };
         // However long all of it takes.
         let sent = self.call::<SnapshotAnswer, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
         tokio::select! {
@@ -230,7 +233,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<Result<(), TransferLeaderError<Types>>, RPCError<Types>> {
         let message = self.message(&TransferMessage::from(request));
-        let call = |mut client: RaftClient<Channel>| async move { client.transfer(message).await };
+        let call = |mut client: RaftClient<Channel>, _| async move { client.transfer(message).await };
         self.call::<SnapshotAnswer, _>(RPCTypes::TransferLeader, option.soft_ttl(), call).await.map(|_| Ok(()))
     }
 }

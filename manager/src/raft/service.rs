@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use api::swarm::RaftMessage;
 use api::swarm::raft_server::Raft as RaftApi;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
@@ -26,6 +28,7 @@ const STATE_MAX: u64 = 8 << 30;
 const SILENCE: Duration = Duration::from_millis(1_500);
 
 /// The service of this API.
+#[derive(Clone)]
 pub struct PeerApi {
     raft: OpenRaft,
     directory: Arc<Directory>,
@@ -80,10 +83,21 @@ impl PeerApi {
 
 #[tonic::async_trait]
 impl RaftApi for PeerApi {
+    type AppendsStream = BoxStream<'static, Result<RaftMessage, Status>>;
+
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let message: AppendMessage = self.open(request)?;
         let response = self.raft.append_entries(message.try_into().map_err(invalid)?).await.map_err(ended)?;
         self.answer(&AppendAnswer::from(response))
+    }
+
+    async fn appends(&self, request: Request<Streaming<RaftMessage>>) -> Result<Response<Self::AppendsStream>, Status> {
+        let this = self.clone();
+        let answer = move |message| {
+            let this = this.clone();
+            async move { this.append(Request::new(message)).await.map(Response::into_inner) }
+        };
+        Ok(Response::new(request.into_inner().and_then(answer).boxed()))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {

@@ -1,0 +1,151 @@
+//! Heartbeats and small entries go to another manager on one stream: a call for each costs several times what it carries.
+
+use api::swarm::RaftMessage;
+use api::swarm::raft_client::RaftClient;
+use futures::channel::mpsc;
+use futures::{StreamExt, stream};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status, Streaming};
+
+/// Longer messages have a call of their own: a stream would keep the memory that they have taken.
+const LONGEST: usize = 64 << 10;
+
+/// The way to one manager.
+#[derive(Default)]
+pub enum Appends {
+    #[default]
+    Closed,
+    /// All that was sent is answered.
+    Open(mpsc::UnboundedSender<RaftMessage>, Box<Streaming<RaftMessage>>),
+    /// It is of a release without the stream, until a call fails: it may be upgraded then.
+    Absent,
+}
+
+impl Appends {
+    /// The answer to a message, which may arrive twice. Who stops waiting closes the stream, so that a late answer is never taken for that
+    /// to the next message.
+    pub async fn ask(&mut self, mut client: RaftClient<Channel>, message: RaftMessage) -> Result<RaftMessage, Status> {
+        if message.body.len() > LONGEST {
+            return client.append(message).await.map(Response::into_inner);
+        }
+        match std::mem::take(self) {
+            Self::Closed => {}
+            // It may have ended long ago, with a manager that is back by now.
+            Self::Open(sender, mut answers) => {
+                if sender.unbounded_send(message.clone()).is_ok()
+                    && let Ok(Some(answer)) = answers.message().await
+                {
+                    *self = Self::Open(sender, answers);
+                    return Ok(answer);
+                }
+            }
+            Self::Absent => return self.call(client, message).await,
+        }
+        let (sender, later) = mpsc::unbounded();
+        let mut answers = match client.appends(stream::iter([message.clone()]).chain(later)).await {
+            Err(status) if status.code() == Code::Unimplemented => return self.call(client, message).await,
+            opened => opened?.into_inner(),
+        };
+        let answer = answers.message().await?.ok_or_else(|| Status::unavailable("it has ended without an answer"))?;
+        *self = Self::Open(sender, Box::new(answers));
+        Ok(answer)
+    }
+
+    async fn call(&mut self, mut client: RaftClient<Channel>, message: RaftMessage) -> Result<RaftMessage, Status> {
+        let answer = client.append(message).await?.into_inner();
+        *self = Self::Absent;
+        Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use api::swarm::raft_server::{Raft, RaftServer};
+    use futures::FutureExt;
+    use futures::stream::BoxStream;
+    use tonic::Request;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
+
+    use super::*;
+
+    type Answer = Result<Response<RaftMessage>, Status>;
+
+    /// Answers with what it was sent, and as its level how many streams were asked for; it ends each after three messages.
+    struct Echo {
+        has_streams: bool,
+        streams: AtomicU32,
+    }
+
+    #[tonic::async_trait]
+    impl Raft for Echo {
+        type AppendsStream = BoxStream<'static, Result<RaftMessage, Status>>;
+
+        async fn appends(
+            &self,
+            request: Request<Streaming<RaftMessage>>,
+        ) -> Result<Response<Self::AppendsStream>, Status> {
+            let level = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
+            let answers = request.into_inner().take(3).map(move |message| Ok(RaftMessage { level, ..message? }));
+            self.has_streams.then(|| Response::new(answers.boxed())).ok_or_else(|| Status::unimplemented(""))
+        }
+
+        async fn append(&self, request: Request<RaftMessage>) -> Answer {
+            Ok(Response::new(RaftMessage { level: self.streams.load(Ordering::Relaxed), ..request.into_inner() }))
+        }
+
+        async fn vote(&self, _: Request<RaftMessage>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+
+        async fn pre_vote(&self, _: Request<RaftMessage>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+
+        async fn transfer(&self, _: Request<RaftMessage>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+
+        async fn snapshot(&self, _: Request<Streaming<RaftMessage>>) -> Answer {
+            Err(Status::unimplemented(""))
+        }
+    }
+
+    /// How many streams there had been at each of five messages, of which one may be given up.
+    async fn streams(has_streams: bool, given_up: Option<u64>) -> Vec<u32> {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = format!("http://{}", incoming.local_addr().unwrap());
+        let echo = RaftServer::new(Echo { has_streams, streams: AtomicU32::new(0) });
+        tokio::spawn(Server::builder().serve_with_incoming(echo, incoming));
+        let client = RaftClient::new(Channel::from_shared(address).unwrap().connect_lazy());
+        let (mut appends, mut seen) = (Appends::default(), Vec::new());
+        for target in 0..5 {
+            let asked = appends.ask(client.clone(), RaftMessage { target, ..RaftMessage::default() });
+            if given_up == Some(target) {
+                assert!(asked.now_or_never().is_none());
+                continue;
+            }
+            let answer = asked.await.unwrap();
+            assert_eq!(answer.target, target);
+            seen.push(answer.level);
+        }
+        seen
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_kept_and_its_end_fails_no_message() {
+        assert_eq!(streams(true, None).await, [1, 1, 1, 2, 2]);
+    }
+
+    #[tokio::test]
+    async fn a_late_answer_is_not_taken_for_the_next() {
+        assert_eq!(streams(true, Some(1)).await, [1, 2, 2, 2]);
+    }
+
+    #[tokio::test]
+    async fn an_earlier_release_is_asked_for_the_stream_once() {
+        assert_eq!(streams(false, None).await, [1; 5]);
+    }
+}
