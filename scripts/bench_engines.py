@@ -102,12 +102,17 @@ class Engine(Client):
         time.sleep(AFTERMATH)
         return Cost(cost.wall_ms, cost.cpu_ms + self.meter.milliseconds() - before)
 
-    def run_at_once(self, count):
+    def running(self):
+        """The ids of the containers that run."""
+        return set(self.ask("ps", "-q").split())
+
+    def run_at_once(self, count, *options):
         """Starts this many sleeping containers, all at once. Milliseconds until every client has ended and all run."""
+        others = self.running()
         begin = time.perf_counter()
         clients = [
             subprocess.Popen(
-                [*self.client, "run", "-d", "busybox", "sleep", "1000"],
+                [*self.client, "run", "-d", *options, "busybox", "sleep", "1000"],
                 env=self.environment,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -120,7 +125,7 @@ class Engine(Client):
         wall = (time.perf_counter() - begin) * 1000
         if failed := [error for client, error in zip(clients, errors) if client.returncode != 0]:
             raise Failed(f"{len(failed)} of {count} `{self.name} run -d` failed: {failed[0]}\n{self.last_words()}")
-        running = len(self.ask("ps", "-q").split())
+        running = len(self.running() - others)
         if running != count:
             raise Failed(f"{running} of {count} containers of {self.name} run")
         return wall
