@@ -12,12 +12,12 @@ use model::{
     RunIntent, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
 };
 
+use super::entries::Mark;
 use super::record::{Record, TaskRef, VolumeUse};
 use super::state::{Entry, State};
 use super::{CreateContainer, Created, Shared, inherit, names};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes};
-use crate::network::Held;
 use crate::task::{Goal, Hooks, Machine, Policy, Saved};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random, signal};
@@ -118,7 +118,7 @@ impl Shared {
                 other if record.project().is_some() => self.executor.networks().canonical(other)?,
                 other => linked(&state, self.executor.networks().canonical(other)?)?,
             };
-            record.attachments = self.executor.networks().addresses(&record, &held_addresses(&state, id))?;
+            record.attachments = self.executor.networks().addresses(&record, &state.entries.held_addresses(id))?;
             self.executor.networks().bind_ports(&record.network, &mut record.ports)?;
             check_families(&record)?;
             let held = state.entries.values().flat_map(|entry| &entry.record.ports);
@@ -305,8 +305,7 @@ fn make_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Resul
 
 /// The volumes that are to go with a container that is being removed.
 pub fn doomed_volumes(state: &State) -> BTreeSet<String> {
-    let doomed =
-        state.entries.values().filter(|entry| matches!(entry.machine.goal(), Goal::Remove { volumes: true, .. }));
+    let doomed = state.entries.with(&Mark::Doomed);
     doomed.flat_map(|entry| &entry.record.volumes).map(|volume| volume.name.clone()).collect()
 }
 
@@ -499,18 +498,6 @@ fn free_name(state: &State, name: Option<String>) -> Result<String> {
         None => Ok(name),
         Some(holder) => Err(Error::NameInUse { name, holder: holder.short() }),
     }
-}
-
-/// The addresses of all containers but one.
-pub fn held_addresses(state: &State, but: ContainerId) -> Held {
-    let mut held = Held::default();
-    for entry in state.entries.values().filter(|entry| entry.record.id != but) {
-        let of_it = if entry.has_addresses() { &mut held.used } else { &mut held.kept };
-        for attachment in &entry.record.attachments {
-            of_it.extend(attachment.addresses.iter().map(|address| (attachment.network, *address)));
-        }
-    }
-    held
 }
 
 #[cfg(test)]

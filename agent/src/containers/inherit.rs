@@ -119,7 +119,8 @@ mod tests {
             let source = MountSource::VolumesOf { container: from.id.to_string() };
             heir.spec.mounts = vec![tmpfs("/own/"), Mount { target: String::new(), read_only: false, source }];
             let machine = Machine::new(create::policy(&from, None).unwrap(), Goal::Exist);
-            let state = State { entries: [(from.id, Entry::new(from, machine))].into(), ..State::default() };
+            let mut state = State::default();
+            state.entries.insert(from.id, Entry::new(from, machine));
 
             let (mounts, taken) = super::mounts(&state, &heir).unwrap();
             assert_eq!(mounts.iter().map(|mount| &*mount.target).collect::<Vec<_>>(), ["/own", "/data"]);

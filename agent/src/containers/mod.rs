@@ -5,6 +5,7 @@
 
 mod create;
 mod drain;
+mod entries;
 mod files;
 mod hooks;
 mod inherit;

@@ -2,7 +2,7 @@
 
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
-use super::create::{held_addresses, linked};
+use super::create::linked;
 use super::{Containers, Record, Shared, State};
 use crate::events::Kind;
 use crate::network::{CreateNetwork, NetworkView};
@@ -96,7 +96,7 @@ impl Containers {
             let preferred = specs.iter().take_while(|other| other.gateway_priority >= spec.gateway_priority).count();
             specs.insert(preferred, AttachmentSpec { network: name, local: !view.assigned, ..spec });
             record.network = linked(state, NetworkMode::Networks(specs))?;
-            record.attachments = networks.addresses(record, &held_addresses(state, id))?;
+            record.attachments = networks.addresses(record, &state.entries.held_addresses(id))?;
             Ok(())
         })
         .await

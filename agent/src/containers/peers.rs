@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::{ContainerId, Timestamp};
 
+use super::entries::Mark;
 use super::record::Record;
 use super::state::Entry;
 use super::{Shared, State};
@@ -93,14 +94,14 @@ impl State {
         // One that was told to stop is not to begin anew.
         let goes_on = |entry: &Entry| !entry.machine.is_ending() && !entry.machine.is_stopped();
         let stays = |entry: &Entry| goes_on(entry) && !entry.record.is_one_off() && !entry.record.auto_remove;
-        for (id, entry) in self.entries.iter().filter(|(_, entry)| stays(entry)) {
+        for entry in self.entries.with(&Mark::Sharer).filter(|entry| stays(entry)) {
             let Some(run) = run_of(entry) else { continue };
             let record = &entry.record;
             let mut add = |namespace, owners: Vec<&Entry>| {
                 // One that is being ended, as another takes its place, is no owner any more.
-                let remains = |owner: &&Entry| owner.record.id != *id && !owner.machine.is_ending();
+                let remains = |owner: &&Entry| owner.record.id != record.id && !owner.machine.is_ending();
                 let owners = owners.into_iter().filter(remains).filter_map(run_of).collect();
-                found.push(Sharer { id: *id, namespace, run, owners });
+                found.push(Sharer { id: record.id, namespace, run, owners });
             };
             if record.network.is_shared() {
                 add("net", self.network_owners(record).unwrap_or_default());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::ContainerId;
 
-use super::create::{BUILD_LABEL, complete, doomed_volumes, held_addresses, policy};
+use super::create::{BUILD_LABEL, complete, doomed_volumes, policy};
 use super::state::Entry;
 use super::{ContainerEvent, Containers, Record, Shared, inherit};
 use crate::events::Kind;
@@ -153,7 +153,7 @@ impl Shared {
         }
         let record = {
             let mut state = self.state();
-            let (held, doomed) = (held_addresses(&state, id), doomed_volumes(&state));
+            let (held, doomed) = (state.entries.held_addresses(id), doomed_volumes(&state));
             let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
             entry.record.spec.mounts = mounts;
             let (policy, made) = complete(&mut entry.record, &image, self.executor.volumes(), &doomed)?;
@@ -169,7 +169,7 @@ impl Shared {
     /// The record with addresses on the networks of now: one may have been removed and made anew since the last run.
     fn readdressed(&self, id: ContainerId) -> Option<Result<Record>> {
         let mut state = self.state();
-        let held = held_addresses(&state, id);
+        let held = state.entries.held_addresses(id);
         let entry = state.entries.get_mut(&id)?;
         let attachments = match self.executor.networks().addresses(&entry.record, &held) {
             Ok(attachments) => attachments,
@@ -394,7 +394,7 @@ impl Containers {
             let now = clock::now();
             let (due, next) = {
                 let state = self.shared.state();
-                (state.due(now), state.deadline())
+                (state.entries.due(now.monotonic), state.entries.deadline())
             };
             for id in due {
                 self.shared.feed(id, Event::Tick);

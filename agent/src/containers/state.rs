@@ -1,11 +1,11 @@
 //! The node's containers in memory, and how events change them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use model::{ContainerId, NetworkMode, TaskId, TaskStatus};
 use tokio::sync::watch;
 
+use super::entries::{Entries, Mark};
 use super::peers::Run;
 use super::record::{Record, task_status};
 use crate::network::Partner;
@@ -16,7 +16,7 @@ use crate::{Error, Result};
 /// All containers of the node.
 #[derive(Debug, Default)]
 pub struct State {
-    pub entries: BTreeMap<ContainerId, Entry>,
+    pub entries: Entries,
     /// Last reports of tasks whose container is gone, or that never had one.
     pub reports: BTreeMap<TaskId, TaskStatus>,
 }
@@ -167,7 +167,7 @@ impl State {
 
     /// The container of this name.
     pub fn by_name(&self, name: &str) -> Option<ContainerId> {
-        self.entries.iter().find(|(_, entry)| entry.record.name == name).map(|(id, _)| *id)
+        self.entries.with(&Mark::Name(name.into())).next().map(|entry| entry.record.id)
     }
 
     /// The container of this task.
@@ -230,16 +230,5 @@ impl State {
     pub fn users_of_volume<'a>(&'a self, name: &'a str) -> impl Iterator<Item = ContainerId> + 'a {
         let uses = move |record: &Record| record.volumes.iter().any(|volume| volume.name == name);
         self.entries.values().filter(move |entry| uses(&entry.record)).map(|entry| entry.record.id)
-    }
-
-    /// When the next container wants a tick.
-    pub fn deadline(&self) -> Option<Duration> {
-        self.entries.values().filter_map(|entry| entry.machine.deadline()).min()
-    }
-
-    /// Who wants a tick now.
-    pub fn due(&self, now: Now) -> Vec<ContainerId> {
-        let is_due = |entry: &Entry| entry.machine.deadline().is_some_and(|at| at <= now.monotonic);
-        self.entries.iter().filter(|(_, entry)| is_due(entry)).map(|(id, _)| *id).collect()
     }
 }

@@ -1,12 +1,12 @@
 //! The containers of tasks: carries out what [`crate::worker`] decides, and reports.
 
-use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus};
 
+use super::entries::Mark;
 use super::state::Entry;
 use super::{Containers, Shared, TaskRef};
 use crate::mounts::are_placed;
@@ -33,8 +33,10 @@ impl Containers {
     /// The last report of every task.
     pub(crate) fn reports(&self) -> BTreeMap<TaskId, TaskStatus> {
         let state = self.shared.state();
-        let of_containers =
-            state.entries.values().filter_map(|entry| Some((entry.record.task?.task, entry.record.status.clone())));
+        let of_containers = state
+            .entries
+            .with(&Mark::Task)
+            .filter_map(|entry| Some((entry.record.task?.task, entry.record.status.clone())));
         state.reports.clone().into_iter().chain(of_containers).collect()
     }
 }
@@ -67,9 +69,13 @@ impl Shared {
 
     fn observe(&self, desired: &Assignments) -> Observed {
         let state = self.state();
-        let names = LazyCell::new(|| desired.tasks.values().map(|task| &task.name).collect::<BTreeSet<_>>());
-        let matters = |entry: &Entry| entry.record.task.is_some() || names.contains(&entry.record.name);
-        let containers = state.entries.iter().filter(|(_, entry)| matters(entry)).map(|(id, entry)| {
+        let mut mattering: Vec<_> = state.entries.with(&Mark::Task).collect();
+        // Of the others, those that have the name of a task.
+        if mattering.len() < state.entries.len() {
+            let named = desired.tasks.values().flat_map(|task| state.entries.with(&Mark::Name(task.name.clone())));
+            mattering.extend(named.filter(|entry| entry.record.task.is_none()));
+        }
+        let containers = mattering.into_iter().map(|entry| {
             let observed = ObservedContainer {
                 name: entry.record.name.clone(),
                 task: entry.record.task.map(|owner| owner.task),
@@ -78,7 +84,7 @@ impl Shared {
                 at_rest: !entry.machine.is_active(),
                 keeps_volumes: entry.record.task.is_some_and(|owner| owner.volumes_since.is_some()),
             };
-            (*id, observed)
+            (entry.record.id, observed)
         });
         let reports = state.reports.iter().map(|(task, status)| (*task, status.state));
         Observed { containers: containers.collect(), reports: reports.collect(), leased: self.lease.is_held() }
