@@ -335,6 +335,9 @@ async fn work(
                 if !same || nodes(&before) != nodes(&assigned) {
                     containers.db().save_networks(&assigned);
                     networks.assign(assigned.clone());
+                    if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
+                        containers.heed_claims();
+                    }
                 }
                 handing.send_replace((message, networks.requested()));
             }

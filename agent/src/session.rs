@@ -210,7 +210,8 @@ impl Session {
         let (outgoing, messages) = mpsc::channel(QUEUE);
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;
-        let told = NodeDescription { subnets, ..self.described(*mesh.borrow_and_update()) };
+        let claims = self.containers.claims().await;
+        let told = NodeDescription { subnets, claims, ..self.described(*mesh.borrow_and_update()) };
         let description = Some(told.clone().into());
         let node = self.node.to_string();
         let (protocol, highest_protocol) = (SESSION.lowest, SESSION.highest);
@@ -266,6 +267,8 @@ impl Session {
         let mut managers = self.managers.clone();
         // Containers bring volumes along.
         let mut containers = self.containers.changes();
+        // A claim may have come since the hello.
+        containers.mark_changed();
         let mut images = self.containers.images().changes();
         let mut look = tokio::time::Instant::now() + SURROUNDINGS;
         loop {
@@ -285,7 +288,8 @@ impl Session {
             managers.mark_unchanged();
             containers.mark_unchanged();
             images.mark_unchanged();
-            let description = NodeDescription { subnets, ..self.described(*mesh.borrow_and_update()) };
+            let claims = self.containers.claims().await;
+            let description = NodeDescription { subnets, claims, ..self.described(*mesh.borrow_and_update()) };
             if std::mem::replace(&mut told, description.clone()) != description {
                 send(outgoing, ToManager::Description(description.into())).await?;
             }

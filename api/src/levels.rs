@@ -154,6 +154,8 @@ mod tests {
         let projects = Some(types::Projects { releases, ..types::Projects::default() });
         let brought = entry(log::command::Command::ImportProjects(log::ImportProjects { node: "x".into(), projects }));
         assert_eq!(unknown(1, ENTRY, &brought).unwrap().unwrap(), "types.v1.Projects.releases");
+        let claims = types::NodeDescription { claims: vec![types::AddressClaim::default()], ..Default::default() };
+        assert!(without_unknown(1, "types.v1.NodeDescription", &claims.encode_to_vec()).unwrap().is_empty());
         // Of a release to come: field 99 of the entry, a number.
         let later = [old, vec![0x98, 0x06, 1]].concat();
         assert_eq!(unknown(LEVEL, ENTRY, &later).unwrap().unwrap(), "field 99 of log.v1.Entry");

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::{
-    Assignments, Attached, AttachmentSpec, Backend, ConfigId, ContainerPhase, ContainerStatus, EndpointMode,
-    EndpointNetwork, IpSubnet, MeshEnd, Network, NetworkAssignment, Node, NodeId, NodeState, PortSpec, PublishMode,
-    SecretData, SecretId, Service, ServiceEndpoint, ServiceId, Task, TaskId, TaskState,
+    AddressClaim, Assignments, Attached, AttachmentSpec, Backend, ConfigId, ContainerPhase, ContainerStatus,
+    EndpointMode, EndpointNetwork, IpSubnet, MeshEnd, Network, NetworkAssignment, Node, NodeId, NodeState, PortSpec,
+    PublishMode, SecretData, SecretId, Service, ServiceEndpoint, ServiceId, Task, TaskId, TaskState,
 };
 
 use crate::state::{BRIDGE, State, answers_everywhere};
@@ -88,12 +88,13 @@ fn network_at(state: &State, network: &Network, node: NodeId) -> Option<NetworkA
         blocks: network.leases.get(&node)?.clone(),
         internal: network.spec.internal,
         attachable: network.spec.attachable,
-        fixed: fixed(state, &network.spec.name),
+        fixed: fixed(state, network),
         driver: network.spec.driver.clone(),
         options: network.spec.options.clone(),
         gateways: network.spec.ipam.gateways.clone(),
         reserved: network.spec.ipam.reserved().collect(),
         foreign: foreign(state, network, node),
+        claims: network.claims.iter().filter(|claim| claim.node == node || claim.stands()).cloned().collect(),
     })
 }
 
@@ -131,14 +132,25 @@ fn neighbours(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<Attached>> {
     let is_its_own = |other: &Node, attached: &Attached| {
         let network = state.networks.get(&attached.network).filter(|network| network.leases.contains_key(&node));
         let network = network.filter(|network| network.spec.attachable && !network.spec.is_link());
-        let parts = network.and_then(|network| network.leases.get(&other.id));
-        parts.is_some_and(|parts| attached.addresses.iter().all(|at| parts.iter().any(|part| part.contains(*at))))
+        network.is_some_and(|network| attached.addresses.iter().all(|at| is_of(network, *at, other.id)))
     };
     let attached = |other: &Node| -> Vec<Attached> {
         let attached = other.description.attached.iter();
         attached.filter(|attached| is_its_own(other, attached)).cloned().collect()
     };
     others.map(|other| (other.id, attached(other))).filter(|(_, attached)| !attached.is_empty()).collect()
+}
+
+fn granted(network: &Network) -> impl Iterator<Item = &AddressClaim> {
+    network.claims.iter().filter(|claim| claim.is_granted())
+}
+
+/// Whether an address was granted to the node, or lies in its parts and was granted to no other.
+fn is_of(network: &Network, address: IpAddr, node: NodeId) -> bool {
+    match granted(network).find(|claim| claim.address == address) {
+        Some(claim) => claim.node == node,
+        None => network.leases.get(&node).is_some_and(|parts| parts.iter().any(|part| part.contains(address))),
+    }
 }
 
 /// The other nodes' ends of the mesh; one that has left has none.
@@ -152,7 +164,7 @@ fn is_apart(network: &Network) -> bool {
     network.spec.name == BRIDGE || network.spec.is_link()
 }
 
-/// Which addresses of a network other nodes' containers have or may get: their parts, and what users have chosen for tasks
+/// Which addresses of a network other nodes' containers have or may get: their parts, and what users have chosen for containers
 /// that are there, wherever in the subnet it lies.
 fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
     if is_apart(network) {
@@ -170,14 +182,19 @@ fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, V
             blocks.extend(whole.filter(|whole| !blocks.contains(whole)));
         }
     }
+    for &AddressClaim { node: at, address, .. } in granted(network).filter(|claim| claim.node != node) {
+        foreign.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
+    }
     foreign
 }
 
-/// Addresses that services claim on a network.
-fn fixed(state: &State, network: &str) -> Vec<IpAddr> {
-    let attachments = state.services_on(network).flat_map(|service| service.spec.network.attachments());
-    let on = attachments.filter(|attachment| attachment.network == network && !attachment.local);
-    on.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address)).collect()
+/// Addresses that services claim on a network, and those that nodes were granted: so older agents keep off these too.
+fn fixed(state: &State, network: &Network) -> Vec<IpAddr> {
+    let name = &network.spec.name;
+    let attachments = state.services_on(name).flat_map(|service| service.spec.network.attachments());
+    let on = attachments.filter(|attachment| attachment.network == *name && !attachment.local);
+    let of_services = on.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
+    of_services.chain(granted(network).map(|claim| claim.address)).collect()
 }
 
 /// A service without a way to it.

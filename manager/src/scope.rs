@@ -179,7 +179,8 @@ impl Scope {
         for item in before.networks.diff(&after.networks) {
             let new = match item {
                 DiffItem::Update { old: (_, old), new: (_, new) }
-                    if (&old.spec, &old.subnets) == (&new.spec, &new.subnets) && has_all(old, new) =>
+                    if (&old.spec, &old.subnets, &old.claims) == (&new.spec, &new.subnets, &new.claims)
+                        && has_all(old, new) =>
                 {
                     continue;
                 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attached, Attachment, Balancing, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, MeshEnd, NetworkId,
-    NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, Task, TaskId, TaskState,
+    AddressClaim, Attached, Attachment, Balancing, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, MeshEnd,
+    NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, Task, TaskId, TaskState,
 };
 
 /// Everything that one node has to carry out or to know.
@@ -49,7 +49,7 @@ pub struct NetworkAssignment {
     pub internal: bool,
     /// Standalone containers may join.
     pub attachable: bool,
-    /// Addresses that services claim for themselves: nobody else is given one.
+    /// Addresses that services claim for themselves, or that nodes were granted: nobody else is given one.
     pub fixed: Vec<IpAddr>,
     /// What carries it, as in its spec.
     pub driver: String,
@@ -62,6 +62,9 @@ pub struct NetworkAssignment {
     /// The parts whose addresses other nodes may give out, and single ones that their containers have besides.
     #[serde(default)]
     pub foreign: BTreeMap<NodeId, Vec<IpSubnet>>,
+    /// This node's claims, and those of others that stand.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<AddressClaim>,
 }
 
 /// A service as seen from a network: its names, addresses and the tasks behind them.

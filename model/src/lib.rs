@@ -9,6 +9,7 @@
 
 mod address;
 mod assignment;
+mod claim;
 mod cluster;
 mod container;
 pub mod csv;
@@ -42,6 +43,7 @@ mod time;
 
 pub use address::*;
 pub use assignment::*;
+pub use claim::*;
 pub use cluster::*;
 pub use container::*;
 pub use device::*;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attached, ClusterId, ClusterIdentity, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet, MESH_PORT,
-    ManagerMember, MeshEnd, NetworkId, NetworkSpec, NodeId, NodeSpec, PortSpec, SecretId, SecretSpec, ServiceId,
-    ServiceMode, ServiceSpec, Timestamp, UpdateStatus,
+    AddressClaim, Attached, ClusterId, ClusterIdentity, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet,
+    MESH_PORT, ManagerMember, MeshEnd, NetworkId, NetworkSpec, NodeId, NodeSpec, PortSpec, SecretId, SecretSpec,
+    ServiceId, ServiceMode, ServiceSpec, Timestamp, UpdateStatus,
 };
 
 /// What every object of the store has.
@@ -167,6 +167,16 @@ pub struct Network {
     pub subnets: Vec<IpSubnet>,
     /// Parts of the subnets whose addresses a node may give to its containers.
     pub leases: BTreeMap<NodeId, Vec<IpSubnet>>,
+    /// Single addresses that nodes want besides, in the order in which they have asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<AddressClaim>,
+}
+
+impl Network {
+    /// The node in one of whose parts an address lies.
+    pub fn lessee_of(&self, address: std::net::IpAddr) -> Option<NodeId> {
+        self.leases.iter().find(|(_, parts)| parts.iter().any(|part| part.contains(address))).map(|(node, _)| *node)
+    }
 }
 
 /// A node.
@@ -229,6 +239,9 @@ pub struct NodeDescription {
     pub attached: Vec<Attached>,
     /// How the digests begin of the images that it was given last by name: made, loaded or pulled there, and not for a task.
     pub images: BTreeSet<String>,
+    /// Its claims, and those of other nodes to addresses of its parts with its answers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<AddressClaim>,
 }
 
 impl NodeDescription {

@@ -35,6 +35,8 @@ pub enum Mark {
     Task,
     /// It is in another one's network or IPC namespace.
     Sharer,
+    /// One of its addresses is chosen.
+    Chooser,
     /// It is to be removed with its volumes.
     Doomed,
 }
@@ -46,6 +48,8 @@ fn marks(entry: &Entry) -> Vec<Mark> {
     marks.extend(machine.deadline().map(Mark::Deadline));
     marks.extend(record.task.map(|_| Mark::Task));
     marks.extend(shares.then_some(Mark::Sharer));
+    let chooses = record.network.attachments().iter().any(|on| on.ipv4_address.or(on.ipv6_address).is_some());
+    marks.extend(chooses.then_some(Mark::Chooser));
     marks.extend(matches!(machine.goal(), Goal::Remove { volumes: true, .. }).then_some(Mark::Doomed));
     for on in &record.attachments {
         marks.extend(on.addresses.iter().map(|&address| Mark::Address { network: on.network, address, used }));
@@ -131,7 +135,7 @@ impl Entries {
 
     /// The addresses of all containers but one.
     pub fn held_addresses(&self, but: ContainerId) -> Held {
-        let mut held = Held::default();
+        let mut held = Held { has_own: self.all.get(&but).is_some_and(Entry::has_addresses), ..Held::default() };
         let mut note = |mark: &Mark, id| match *mark {
             _ if id == Some(but) => {}
             Mark::Address { network, address, used: true } => held.used.push((network, address)),
@@ -201,7 +205,7 @@ mod tests {
         let now = Duration::from_secs(2);
         assert_eq!(entries.due(now), all(&|entry| entry.machine.deadline().is_some_and(|at| at <= now)));
         assert_eq!(entries.deadline(), entries.values().filter_map(|entry| entry.machine.deadline()).min());
-        let Held { used, kept } = entries.held_addresses(id(0));
+        let Held { used, kept, .. } = entries.held_addresses(id(0));
         for (found, has) in [(used, true), (kept, false)] {
             let others = entries.values().filter(|entry| entry.record.id != id(0) && entry.has_addresses() == has);
             let attachments = others.flat_map(|entry| &entry.record.attachments);

@@ -3,6 +3,7 @@
 //! [`Containers`] is a handle. Behind it a map of records and [`Machine`](crate::task::Machine)s; every request is an
 //! event for one machine, whose actions run as tasks of their own ([`perform`]) and come back as events.
 
+mod claims;
 mod create;
 mod drain;
 mod entries;

@@ -80,6 +80,7 @@ impl Containers {
     /// # Errors
     /// [`Error::AlreadyConnected`], [`Error::NoSuchNetwork`], a lack of addresses; nothing has changed then.
     pub async fn connect_network(&self, id: ContainerId, spec: AttachmentSpec) -> Result<()> {
+        let _claimed = self.shared.claim_for(id, &spec).await?;
         self.change_networks(id, |shared, state, record| {
             let networks = shared.executor.networks();
             let view = networks.find(&spec.network)?;

@@ -195,7 +195,11 @@ impl Shared {
     async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
         self.await_contents(id).await;
         self.await_owners(id).await;
-        let record = match self.readdressed(id) {
+        let addressed = match self.await_addresses(id).await {
+            Ok(()) => self.readdressed(id),
+            Err(error) => Some(Err(error)),
+        };
+        let record = match addressed {
             None => return,
             Some(Ok(record)) => record,
             Some(Err(error)) => {

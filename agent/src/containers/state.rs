@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use model::{ContainerId, NetworkMode, TaskId, TaskStatus};
 use tokio::sync::watch;
 
+use super::claims::Claims;
 use super::entries::{Entries, Mark};
 use super::peers::Run;
 use super::record::{Record, task_status};
@@ -19,6 +20,7 @@ pub struct State {
     pub entries: Entries,
     /// Last reports of tasks whose container is gone, or that never had one.
     pub reports: BTreeMap<TaskId, TaskStatus>,
+    pub claims: Claims,
 }
 
 /// One container.

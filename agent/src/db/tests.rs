@@ -147,6 +147,7 @@ fn network_and_secret() -> Assignments {
         gateways: Vec::new(),
         reserved: Vec::new(),
         foreign: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
+        claims: Vec::new(),
     };
     let end = model::MeshEnd {
         key: model::MeshKey::new([5; 32]),

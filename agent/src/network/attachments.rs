@@ -7,6 +7,7 @@ use model::{Assignments, Attached, Attachment, AttachmentSpec, ContainerId, IpSu
 use net::plan::Family;
 
 use super::Networks;
+use super::claims::of_others;
 use super::plan::{Active, On};
 use super::served::Served;
 use crate::containers::Record;
@@ -19,6 +20,8 @@ pub struct Held {
     pub used: Vec<(NetworkId, IpAddr)>,
     /// Those of containers that rest: others have them when they ask for them, or none else is left.
     pub kept: Vec<(NetworkId, IpAddr)>,
+    /// The container that asks has its own now, and does not just keep them in mind.
+    pub has_own: bool,
 }
 
 impl Networks {
@@ -61,11 +64,13 @@ impl Networks {
         used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
         let kept = kept.map(|attachment| attachment.addresses.as_slice()).unwrap_or_default();
-        // Managers tell other nodes where a service's own addresses are.
-        let is_told = |address: &IpAddr| record.task.is_some() || record.is_one_off() || kept.contains(address);
+        // A claim to what the container has already is answered with no.
+        let claims =
+            || of_others(&assigned, self.node, network.id).filter(|it| !(held.has_own && kept.contains(&it.address)));
+        used.extend(claims().map(|claim| claim.address));
         let mut chosen = spec.ipv4_address.into_iter().chain(spec.ipv6_address);
-        let sought = |address| sought_elsewhere(&assigned, network, address).filter(|_| !is_told(&address));
-        let reason = |address| held_elsewhere(&assigned, self.node, network, address).or_else(|| sought(address));
+        let claimed = |address| claims().find(|it| it.address == address).map(|it| taken(&it.container, address));
+        let reason = |address| held_elsewhere(&assigned, self.node, network, address).or_else(|| claimed(address));
         if let Some(reason) = chosen.find_map(reason) {
             return Err(fail(reason));
         }
@@ -96,18 +101,6 @@ impl Networks {
     }
 }
 
-/// Why other nodes would not find a standalone container under this address here, if that is so.
-pub fn sought_elsewhere(assigned: &Assignments, network: &Served, address: IpAddr) -> Option<String> {
-    let is_shared = !assigned.peers.is_empty() && assigned.networks.contains_key(&network.id);
-    let has = |parts: &[IpSubnet]| parts.iter().any(|part| part.contains(address));
-    if !is_shared || network.link.link != Link::Routed || !has(&network.subnets) || has(&network.blocks) {
-        return None;
-    }
-    let parts = network.blocks.iter().filter(|part| part.is_ipv4() == address.is_ipv4());
-    let parts = parts.map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    Some(format!("other nodes do not look for address {address} on this one: choose one of {parts}, or leave it out"))
-}
-
 /// Why an address that was chosen cannot be had as long as a container of another node has it, if one has.
 pub fn held_elsewhere(assigned: &Assignments, node: NodeId, network: &Served, address: IpAddr) -> Option<String> {
     let has_it = |on: NetworkId, addresses: &[IpAddr]| on == network.id && addresses.contains(&address);
@@ -117,9 +110,11 @@ pub fn held_elsewhere(assigned: &Assignments, node: NodeId, network: &Served, ad
     let holder = tasks.next().map(|task| &task.name).or_else(|| others.next()?.names.first());
     // Where each node has a link of its own, so has it each address.
     let holder = holder.filter(|_| network.link.link == Link::Routed)?;
-    Some(format!(
-        "container {holder} of another node has address {address}: choose another one, or make that container anew"
-    ))
+    Some(taken(holder, address))
+}
+
+fn taken(holder: &str, address: IpAddr) -> String {
+    format!("container {holder} of another node has address {address}: choose another one, or make that container anew")
 }
 
 /// An address of a subnet: the fixed one, else the one that was kept if it may stay, else a free one. Of those that others have, containers

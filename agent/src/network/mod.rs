@@ -5,6 +5,7 @@
 
 mod apply;
 mod attachments;
+pub mod claims;
 mod denied;
 mod examine;
 pub mod ipam;
@@ -159,6 +160,7 @@ impl Networks {
             gateways: Vec::new(),
             reserved: Vec::new(),
             foreign: BTreeMap::new(),
+            claims: Vec::new(),
         };
         Arc::new(Self {
             node,
@@ -189,6 +191,11 @@ impl Networks {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This node.
+    pub fn node(&self) -> NodeId {
+        self.node
     }
 
     /// What others have changed of the node's network.

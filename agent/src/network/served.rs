@@ -23,7 +23,7 @@ pub struct Served {
     pub gateways: Vec<IpAddr>,
     /// Addresses that are not given out.
     pub reserved: BTreeSet<IpAddr>,
-    /// Addresses that services claim: given out to them alone.
+    /// Addresses that services or nodes claim: given out to them alone.
     pub fixed: Vec<IpAddr>,
     /// No way out.
     pub internal: bool,
@@ -48,6 +48,7 @@ impl From<&NetworkAssignment> for Served {
             gateways: given,
             reserved,
             foreign: _,
+            claims: _,
         } = network.clone();
         let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
         let gateway = |subnet: &IpSubnet| {

@@ -8,7 +8,8 @@ use model::{
 use net::plan::{Family, NodeKey, NodePlan};
 use net::resolve::{Kind, Outcome, lookup};
 
-use super::attachments::{held_elsewhere, sought_elsewhere};
+use super::attachments::held_elsewhere;
+use super::claims;
 use super::denied::denied;
 use super::obstacles::{beside_own, stranded};
 use super::plan::{Active, Inputs, On, interfaces, names, plan, ports_clash, service_ports};
@@ -28,6 +29,7 @@ fn network(n: u8, internal: bool) -> NetworkAssignment {
         gateways: Vec::new(),
         reserved: Vec::new(),
         foreign: BTreeMap::new(),
+        claims: Vec::new(),
     }
 }
 
@@ -432,21 +434,31 @@ fn containers_from_before_a_network_had_another_subnet_are_left_out_alone() {
 }
 
 #[test]
-fn an_address_of_ones_choice_is_where_other_nodes_look_for_it() {
-    let on = network(1, false);
+fn an_address_beyond_the_nodes_parts_is_claimed_in_a_cluster() {
+    let mut on = network(1, false);
+    let own = model::AddressClaim::new(on.id, address(1, 9).into(), NodeId::from_random(1), "db".into(), 7);
+    on.claims.push(model::AddressClaim { verdict: model::ClaimVerdict::Granted, ..own.clone() });
     let mut assigned = Assignments { networks: BTreeMap::from([(on.id, on.clone())]), ..Assignments::default() };
-    let reason = |assigned: &Assignments, last| sought_elsewhere(assigned, &Served::from(&on), address(1, last).into());
-    assert_eq!(reason(&assigned, 9), None, "there is no other node");
-    let end = model::MeshEnd {
-        key: model::MeshKey::new([2; 32]),
-        address: [192, 0, 2, 2].into(),
-        port: 2378,
-        images: None,
-        mtu: None,
-    };
-    assigned.peers.insert(NodeId::from_random(2), end);
-    assert_eq!(reason(&assigned, 70), None);
-    assert!(reason(&assigned, 9).unwrap().contains("10.1.0.64/26"));
+    let needs = |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &Served::from(&on), at.into());
+    assert!(!needs(&assigned, address(1, 9)), "no other node can come");
+    assigned.data_path_port = Some(2378);
+    assert_eq!([address(1, 9), address(1, 70), address(2, 9)].map(|at| needs(&assigned, at)), [true, false, false]);
+    assert_eq!(claims::verdict(&assigned, &own), Some(&model::ClaimVerdict::Granted));
+    assert_eq!(claims::verdict(&assigned, &model::AddressClaim { ticket: 8, ..own }), None, "of an earlier claim");
+}
+
+#[test]
+fn a_node_gives_away_what_is_free_of_its_own_parts() {
+    use model::ClaimVerdict::{Granted, Taken};
+    let (mut on, [here, there]) = (network(1, false), [1, 2].map(NodeId::from_random));
+    let id = on.id;
+    on.claims =
+        [9, 64, 65, 66].map(|last| model::AddressClaim::new(id, address(1, last).into(), there, "db".into(), 1)).into();
+    let assigned = Assignments { networks: BTreeMap::from([(id, on)]), ..Assignments::default() };
+    let answers = claims::answers(&assigned, here, |_, at| (at == address(1, 65)).then(|| "tool".into()));
+    let verdicts: Vec<_> = answers.into_iter().map(|claim| claim.verdict).collect();
+    assert_eq!(verdicts, [Taken("the gateway".into()), Taken("container tool".into()), Granted]);
+    assert_eq!([here, there].map(|node| claims::of_others(&assigned, node, id).count()), [4, 0]);
 }
 
 #[test]

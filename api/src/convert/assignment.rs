@@ -21,6 +21,7 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             gateways,
             reserved,
             foreign,
+            claims,
         } = network;
         let list = |subnets| types::SubnetList { subnets: strings::<model::IpSubnet>(subnets) };
         Self {
@@ -36,6 +37,7 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             gateways: strings(gateways),
             reserved: strings(reserved),
             foreign: foreign.into_iter().map(|(node, subnets)| (node.to_string(), list(subnets))).collect(),
+            claims: wires(claims),
         }
     }
 }
@@ -57,6 +59,7 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             gateways,
             reserved,
             foreign,
+            claims,
         } = network;
         let parts = |(node, list): (String, types::SubnetList)| {
             Ok((text("network.foreign", node)?, texts("network.foreign", list.subnets)?))
@@ -74,6 +77,7 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             gateways: texts("network.gateways", gateways)?,
             reserved: texts("network.reserved", reserved)?,
             foreign: foreign.into_iter().map(parts).collect::<Result<_, Error>>()?,
+            claims: all(claims)?,
         })
     }
 }

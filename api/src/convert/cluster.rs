@@ -164,6 +164,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             subnets,
             attached,
             images,
+            claims,
         } = description;
         Self {
             hostname,
@@ -179,6 +180,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             volumes: volumes.into_iter().collect(),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
             attached: wires(attached),
+            claims: wires(claims),
             images: images.into_iter().collect(),
         }
     }
@@ -203,6 +205,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             subnets,
             attached,
             images,
+            claims,
         } = description;
         let mesh = mesh.map(TryInto::try_into).transpose()?;
         let subnets = subnets.into_iter().map(|(subnet, holder)| Ok((text("node.subnets", subnet)?, holder)));
@@ -220,6 +223,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             volumes: volumes.into_iter().collect(),
             subnets: subnets.collect::<Result<_, Error>>()?,
             attached: all(attached)?,
+            claims: all(claims)?,
             images: images.into_iter().collect(),
         })
     }

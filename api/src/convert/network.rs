@@ -60,6 +60,31 @@ impl TryFrom<types::Attached> for model::Attached {
     }
 }
 
+impl From<model::AddressClaim> for types::AddressClaim {
+    fn from(claim: model::AddressClaim) -> Self {
+        let granted = claim.is_granted();
+        let model::AddressClaim { network, address, node, container, ticket, since, verdict } = claim;
+        let holder = if let model::ClaimVerdict::Taken(holder) = verdict { Some(holder) } else { None };
+        let (network, address, node) = (network.to_string(), address.to_string(), node.to_string());
+        Self { network, address, node, container, ticket, since, granted, holder }
+    }
+}
+
+impl TryFrom<types::AddressClaim> for model::AddressClaim {
+    type Error = Error;
+
+    fn try_from(claim: types::AddressClaim) -> Result<Self, Error> {
+        let types::AddressClaim { network, address, node, container, ticket, since, granted, holder } = claim;
+        let verdict = match holder {
+            Some(holder) => model::ClaimVerdict::Taken(holder),
+            None if granted => model::ClaimVerdict::Granted,
+            None => model::ClaimVerdict::Open,
+        };
+        let (network, address) = (text("claim.network", network)?, text("claim.address", address)?);
+        Ok(Self { network, address, node: text("claim.node", node)?, container, ticket, since, verdict })
+    }
+}
+
 impl From<model::NetworkMode> for types::NetworkMode {
     fn from(mode: model::NetworkMode) -> Self {
         use types::network_mode::Mode;

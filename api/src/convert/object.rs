@@ -194,7 +194,7 @@ impl TryFrom<types::Vip> for model::Vip {
 
 impl From<model::Network> for types::Network {
     fn from(network: model::Network) -> Self {
-        let model::Network { id, meta, spec, subnets, leases } = network;
+        let model::Network { id, meta, spec, subnets, leases, claims } = network;
         let lease = |(node, subnets): (model::NodeId, Vec<model::IpSubnet>)| {
             (node.to_string(), types::SubnetList { subnets: strings(subnets) })
         };
@@ -204,6 +204,7 @@ impl From<model::Network> for types::Network {
             spec: Some(spec.into()),
             subnets: strings(subnets),
             leases: leases.into_iter().map(lease).collect(),
+            claims: wires(claims),
         }
     }
 }
@@ -212,7 +213,7 @@ impl TryFrom<types::Network> for model::Network {
     type Error = Error;
 
     fn try_from(network: types::Network) -> Result<Self, Error> {
-        let types::Network { id, meta, spec, subnets, leases } = network;
+        let types::Network { id, meta, spec, subnets, leases, claims } = network;
         let lease = |(node, list): (String, types::SubnetList)| {
             Ok((text("network.leases", node)?, texts("network.leases", list.subnets)?))
         };
@@ -222,6 +223,7 @@ impl TryFrom<types::Network> for model::Network {
             spec: required(spec, "network.spec")?,
             subnets: texts("network.subnets", subnets)?,
             leases: leases.into_iter().map(lease).collect::<Result<_, Error>>()?,
+            claims: all(claims)?,
         })
     }
 }

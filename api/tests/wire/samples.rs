@@ -262,6 +262,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         gateways: Vec::new(),
         reserved: Vec::new(),
         foreign: Default::default(),
+        claims: Vec::new(),
     };
     let backend = Backend {
         task: TaskId::from_random(24),

@@ -38,7 +38,7 @@ async fn ask(client: &mut Client) -> Result<Vec<Network>> {
 }
 
 fn described(network: model::Network) -> Network {
-    let model::Network { id, meta, spec, subnets, leases: _ } = network;
+    let model::Network { id, meta, spec, subnets, leases: _, claims: _ } = network;
     let pool = |subnet: &IpSubnet| AddressRange {
         subnet: subnet.to_string(),
         range: spec.ipam.ranges.iter().find(|range| subnet.contains(range.network())).map(ToString::to_string),

@@ -1,7 +1,7 @@
 //! Containers of one network on several nodes.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -190,7 +190,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
     assert_eq!(manager.ok(&listed), "data overlay swarm\n");
     cluster.wait_for("the worker has it", || worker.orca(&["network", "inspect", "data"]).status.success());
     let db = ["run", "-d", "--name", "db", "--hostname", "db", "--network", "data", "--network-alias", "store"];
-    worker.ok(&[&db[..], &["busybox", "sh", "-c", &ANSWER.replace("$$", "$")]].concat());
+    worker.ok(&[&db[..], &["--ip", "10.99.0.10", "busybox", "sh", "-c", &ANSWER.replace("$$", "$")]].concat());
     // A stack, a service and a container of another node share it, and find who is there.
     let text = "services: { ask: { image: busybox, command: [sleep, '600'], stop_grace_period: 0s, networks: [net], \
                 deploy: { placement: { constraints: [node.hostname==host1] } } } }\n\
@@ -212,6 +212,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
     for user in ["service one_ask", "service two", "container db on node host2", "container three on node host1"] {
         assert!(refused.contains(user), "{refused}");
     }
+    chooses_addresses(cluster, manager, worker);
     worker.ok(&["rm", "-f", "db"]);
     manager.ok(&["rm", "-f", "three"]);
     manager.ok(&["stack", "rm", "one"]);
@@ -230,6 +231,31 @@ fn a_network_made_by_command(cluster: &Cluster) {
     tells_of_services(cluster, manager, worker);
     manager.ok(&["service", "rm", "far"]);
     manager.ok(&["network", "rm", "there"]);
+}
+
+/// `db` on the worker has an address in nobody's part of `data`, and gets one in that of the manager, where `three` is.
+fn chooses_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
+    let run = |address| ["run", "--rm", "--network", "data", "--ip", address, "busybox", "true"];
+    let refused = manager.fails(&run("10.99.0.10"));
+    assert!(refused.contains("container db"), "{refused}");
+    let three: Value = serde_json::from_str(&manager.ok(&["inspect", "three"])).unwrap();
+    let [held, gateway] =
+        ["IPAddress", "Gateway"].map(|key| three[0]["NetworkSettings"]["Networks"]["data"][key].as_str().unwrap());
+    worker.ok(&["network", "disconnect", "data", "db"]);
+    for (address, holder) in [(held, "container three on node host1"), (gateway, "the gateway on node host1")] {
+        let refused = worker.fails(&["network", "connect", "--ip", address, "data", "db"]);
+        assert!(refused.contains(holder), "{refused}");
+    }
+    // The last of the part's eight.
+    let free = Ipv4Addr::from_bits(gateway.parse::<Ipv4Addr>().unwrap().to_bits() + 7).to_string();
+    worker.ok(&["network", "connect", "--ip", &free, "data", "db"]);
+    let is_found = |name: &str| answers(manager, "three", name, 1).first().is_some_and(|(who, _)| who == "db");
+    cluster.wait_for("it is found in the other node's part", || is_found(&free) && is_found("db"));
+    let refused = manager.fails(&run(free.as_str()));
+    assert!(refused.contains("container db"), "{refused}");
+    // What was left is free, and so is what a container had that has ended.
+    manager.ok(&run("10.99.0.10"));
+    cluster.wait_for("the address is given back", || worker.orca(&run("10.99.0.10")).status.success());
 }
 
 /// What both say of `far`, which runs on the worker alone, before and after it gets a second task.

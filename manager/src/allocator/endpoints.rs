@@ -64,7 +64,9 @@ fn may_claim(service: &Service) -> bool {
 /// Addresses that users have chosen for containers.
 pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
     let attachments = state.services.values().flat_map(|service| service.spec.network.attachments());
-    attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address))
+    let of_services =
+        attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
+    of_services.chain(state.claims().map(|claim| claim.address))
 }
 
 fn number(port: &PortSpec) -> Option<(Protocol, u16)> {

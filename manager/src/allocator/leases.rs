@@ -89,6 +89,11 @@ pub fn can_lease(network: &Network, node: NodeId) -> bool {
 
 /// All parts are whole smallest ones, and apart: what is not leased is a part or more.
 fn has_part(network: &Network, subnet: IpSubnet) -> bool {
+    // What is left may be barred.
+    if !network.claims.is_empty() {
+        let taken = network.leases.values().flatten().copied().collect();
+        return free_block(network, subnet, 1, &taken, &BTreeSet::new()).is_some();
+    }
     let range = network.spec.ipam.range_of(subnet);
     let services = services_of(network, &range).map_or(0, |part| part.size());
     let leased = network.leases.values().flatten().filter(|block| range.overlaps(block)).map(IpSubnet::size);
@@ -119,10 +124,20 @@ fn free_block(
     let services = services_of(network, &range);
     let least = block_prefix(&range);
     let wanted = if range.is_ipv4() { 32 - missing.max(1).ilog2().min(31) as u8 } else { least };
-    let free = |prefix| node_parts(range, prefix, services).filter(|block| !is_taken(taken, block));
+    let free = |prefix| {
+        node_parts(range, prefix, services)
+            .filter(|block| !is_taken(taken, block) && !is_barred(network, subnet, block))
+    };
     let is_clean = |block: &IpSubnet| !fixed.iter().any(|address| block.contains(*address));
     let mut prefixes = wanted.max(LARGE_BLOCK).min(least)..=least;
     prefixes.find_map(|prefix| free(prefix).find(is_clean)).or_else(|| free(least).next())
+}
+
+/// Whether a container has claimed the address that a node would take for itself in a part: the first usable one.
+fn is_barred(network: &Network, subnet: IpSubnet, block: &IpSubnet) -> bool {
+    let is_usable = |at: &IpAddr| *at != subnet.network() && !network.spec.ipam.reserved().any(|other| other == *at);
+    let first = (0..block.size()).filter_map(|offset| block.nth(offset)).find(is_usable);
+    network.claims.iter().any(|claim| claim.stands() && Some(claim.address) == first)
 }
 
 /// Whether somebody has some of a part. Those that are taken are apart: only the last one that begins before its end can be

@@ -56,6 +56,8 @@ pub async fn open(
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate is not of node {node}")));
     }
+    // An older session ends first: what it has yet to write of the node would undo what is newer, as the claim of an address.
+    shared.sessions.release(&shared.sessions.claim(node));
     // By what the managers know now they keep what the node says of itself.
     let level = level_in(&shared.store.snapshot());
     let register = Command::RegisterNode { node, description: description.clone() };

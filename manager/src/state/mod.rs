@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    Cluster, Config, ConfigId, DependencyCondition, Network, NetworkId, Node, NodeId, Place, Projects, Release, Secret,
-    SecretId, Service, ServiceId, ServiceSpec, Task, TaskId,
+    AddressClaim, Cluster, Config, ConfigId, DependencyCondition, Network, NetworkId, Node, NodeId, Place, Projects,
+    Release, Secret, SecretId, Service, ServiceId, ServiceSpec, Task, TaskId,
 };
 
 pub use apply::{BRIDGE, Refusal, StackChanges, apply, changed_services, successor};
@@ -131,6 +131,11 @@ impl State {
     /// The tasks on nodes that have an address of a user's choice.
     pub fn addressed_tasks(&self) -> impl Iterator<Item = &Task> {
         self.index.addressed.iter().filter_map(|id| self.task(*id))
+    }
+
+    /// The claims of nodes that stand, on all networks.
+    pub fn claims(&self) -> impl Iterator<Item = &AddressClaim> {
+        self.networks.values().flat_map(|network| &network.claims).filter(|claim| claim.stands())
     }
 
     fn task(&self, id: TaskId) -> Option<&Task> {

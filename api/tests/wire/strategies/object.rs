@@ -109,8 +109,9 @@ prop_compose! {
         spec in network_spec(),
         subnets in few(subnet()),
         leases in btree_map(super::id(NodeId::from_random), few(subnet()), 0..3),
+        claims in few(claim()),
     ) -> Network {
-        Network { id, meta, spec, subnets, leases }
+        Network { id, meta, spec, subnets, leases, claims }
     }
 }
 
@@ -120,6 +121,16 @@ prop_compose! {
         mtu in maybe(1u32..),
     ) -> MeshEnd {
         MeshEnd { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu }
+    }
+}
+
+prop_compose! {
+    fn claim()(
+        network in id(NetworkId::from_random), address in any::<IpAddr>(), node in id(NodeId::from_random),
+        container in text(), ticket in any::<u64>(), since in any::<u64>(),
+        verdict in prop_oneof![Just(ClaimVerdict::Open), Just(ClaimVerdict::Granted), text().prop_map(ClaimVerdict::Taken)],
+    ) -> AddressClaim {
+        AddressClaim { network, address, node, container, ticket, since, verdict }
     }
 }
 
@@ -143,11 +154,11 @@ prop_compose! {
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
         (volumes, subnets) in (proptest::collection::btree_set(text(), 0..3), btree_map(subnet(), text(), 0..3)),
-        (attached, images) in (few(attached()), proptest::collection::btree_set(text(), 0..3)),
+        (attached, claims, images) in (few(attached()), few(claim()), proptest::collection::btree_set(text(), 0..3)),
     ) -> NodeDescription {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
-            subnets, attached, images,
+            subnets, attached, images, claims,
         }
     }
 }
@@ -276,10 +287,11 @@ prop_compose! {
         (driver, options) in (text(), labels()),
         gateways in few(any::<std::net::IpAddr>()),
         reserved in few(any::<std::net::IpAddr>()),
-        foreign in btree_map(id(NodeId::from_random), few(subnet()), 0..3),
+        (foreign, claims) in (btree_map(id(NodeId::from_random), few(subnet()), 0..3), few(claim())),
     ) -> NetworkAssignment {
         NetworkAssignment {
             id, name, subnets, blocks, internal, attachable, fixed, driver, options, gateways, reserved, foreign,
+            claims,
         }
     }
 }

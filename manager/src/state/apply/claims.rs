@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::{
-    Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service, ServiceMode, ServiceSpec, UpdateOrder,
+    NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service, ServiceMode,
+    ServiceSpec, UpdateOrder,
 };
 
 use super::{Draft, Refusal};
@@ -51,7 +52,7 @@ impl Draft<'_> {
         model::check_port_count(spec.ports.len()).map_err(too_many)?;
         self.check_attachments(spec)?;
         self.check_way_in(spec)?;
-        if fixed_addresses(spec).next().is_some() && is_many {
+        if fixed_addresses(&spec.network).next().is_some() && is_many {
             return Err(many("a fixed address"));
         }
         self.check_contents(spec)
@@ -104,15 +105,19 @@ impl Draft<'_> {
     pub(super) fn check_claims(&self, name: &str) -> Result<(), Refusal> {
         let Some(service) = self.state.service_named(name) else { return Ok(()) };
         self.check_ports(service)?;
-        let addresses: BTreeSet<IpAddr> = fixed_addresses(&service.spec).collect();
+        let addresses: BTreeSet<IpAddr> = fixed_addresses(&service.spec.network).collect();
         if addresses.is_empty() {
             return Ok(());
         }
         for other in self.state.services.values().filter(|other| other.id != service.id && !other.removing) {
-            if let Some(address) = fixed_addresses(&other.spec).find(|address| addresses.contains(address)) {
-                let (service, holder) = (name.to_owned(), other.spec.name.clone());
+            if let Some(address) = fixed_addresses(&other.spec.network).find(|address| addresses.contains(address)) {
+                let (service, holder) = (name.to_owned(), format!("service {}", other.spec.name));
                 return Err(Refusal::AddressInUse { service, address, holder });
             }
+        }
+        if let Some(claim) = self.state.claims().find(|claim| addresses.contains(&claim.address)) {
+            let (service, holder) = (name.to_owned(), self.claimant(claim));
+            return Err(Refusal::AddressInUse { service, address: claim.address, holder });
         }
         Ok(())
     }
@@ -162,8 +167,8 @@ impl Draft<'_> {
     }
 }
 
-fn fixed_addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> + '_ {
-    let attachments = spec.network.attachments().iter();
+pub(super) fn fixed_addresses(network: &NetworkMode) -> impl Iterator<Item = IpAddr> + '_ {
+    let attachments = network.attachments().iter();
     attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address))
 }
 

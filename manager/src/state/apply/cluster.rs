@@ -60,6 +60,7 @@ impl Draft<'_> {
             None => Node::new(id, self.born(), description.clone(), NodeState::Ready),
         };
         self.put_node(node);
+        self.hear_claims(id, &description.claims);
         if is_new {
             self.welcome_node();
         }
@@ -267,10 +268,16 @@ impl Draft<'_> {
             return Err(Refusal::MayStillRun { node: id, task: task.name.clone() });
         }
         tasks.into_iter().for_each(|task| self.give_up(model::Task::clone(&task)));
-        let leased: Vec<_> =
-            self.state.networks.values().filter(|network| network.leases.contains_key(&id)).cloned().collect();
+        let leased: Vec<_> = self
+            .state
+            .networks
+            .values()
+            .filter(|network| network.leases.contains_key(&id) || network.claims.iter().any(|it| it.node == id))
+            .cloned()
+            .collect();
         for mut network in leased {
             network.leases.remove(&id);
+            network.claims.retain(|claim| claim.node != id);
             self.put_network(network);
         }
         self.state.nodes.remove(&id);

@@ -138,6 +138,7 @@ impl Draft<'_> {
         }
         let mut own = network.clone();
         own.leases.retain(|holder, _| *holder == node);
+        own.claims.clear();
         let clashes = self.check_subnets(name, &network.subnets);
         if clashes.is_err() {
             // What the user has chosen is nobody's to change.

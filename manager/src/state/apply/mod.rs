@@ -1,5 +1,6 @@
 //! `apply(state, entry) -> events`: deterministic, all or nothing.
 
+mod addresses;
 mod claims;
 mod cluster;
 mod contents;

@@ -44,6 +44,7 @@ impl Draft<'_> {
             spec,
             subnets: Vec::new(),
             leases: Default::default(),
+            claims: Vec::new(),
         });
         Ok(())
     }
@@ -66,7 +67,12 @@ impl Draft<'_> {
         self.check_subnets(&network.spec.name, subnets)?;
         if network.subnets != subnets {
             self.withdraw_vips(id);
-            self.put_network(Network { subnets: subnets.to_vec(), leases: Default::default(), ..network });
+            self.put_network(Network {
+                subnets: subnets.to_vec(),
+                leases: Default::default(),
+                claims: Vec::new(),
+                ..network
+            });
         }
         Ok(())
     }

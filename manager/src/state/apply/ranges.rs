@@ -60,6 +60,11 @@ impl Draft<'_> {
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
                 return Err(refuse(range, "it is leased to a node"));
             }
+            // The allocator had not seen the claim.
+            if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.stands()) {
+                let (id, seen) = (network.id.to_string(), claim.since.saturating_sub(1));
+                return Err(Refusal::Stale { kind: "network", id, seen, now: network.meta.version });
+            }
         }
         Ok(())
     }

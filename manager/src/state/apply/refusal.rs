@@ -154,8 +154,8 @@ pub enum Refusal {
         /// On which network.
         network: String,
     },
-    /// A fixed address that another service has.
-    #[error("service {service}: address {address} already belongs to service {holder}")]
+    /// A fixed address that another service has, or a standalone container.
+    #[error("service {service}: address {address} already belongs to {holder}")]
     AddressInUse {
         /// Who asks.
         service: String,

@@ -129,6 +129,7 @@ impl Draft<'_> {
                 spec: spec.clone(),
                 subnets: spec.subnets.clone(),
                 leases: Default::default(),
+                claims: Vec::new(),
             };
             self.put_network(network);
             return Ok(());
@@ -157,6 +158,7 @@ impl Draft<'_> {
         if moved {
             network.subnets.clone_from(&spec.subnets);
             network.leases.clear();
+            network.claims.clear();
             self.withdraw_vips(network.id);
         }
         self.put_network(network);

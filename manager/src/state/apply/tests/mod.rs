@@ -1,5 +1,6 @@
 //! What each command does, and what it refuses.
 
+mod addresses;
 mod claims;
 mod contents;
 mod levels;

@@ -7,7 +7,11 @@ use crate::world::{NET, STACK, World, description, network, node, on, rolling, s
 
 /// Of two nodes, open to others.
 fn cluster() -> World {
-    let mut world = World::new(2);
+    cluster_of(2)
+}
+
+pub(super) fn cluster_of(nodes: u128) -> World {
+    let mut world = World::new(nodes);
     let none = SecretData::default;
     let (ca_key, worker_secret, manager_secret, unlock_key) = (none(), none(), none(), none());
     let (ca, signer) = ("ca".into(), String::new());
@@ -16,11 +20,11 @@ fn cluster() -> World {
     world
 }
 
-fn shared(name: &str, subnets: &[&str]) -> NetworkSpec {
+pub(super) fn shared(name: &str, subnets: &[&str]) -> NetworkSpec {
     NetworkSpec { stack: None, attachable: true, driver: "overlay".into(), ..network(name, subnets) }
 }
 
-fn create(world: &mut World, spec: NetworkSpec) -> Result<NetworkId, Refusal> {
+pub(super) fn create(world: &mut World, spec: NetworkSpec) -> Result<NetworkId, Refusal> {
     let (name, ids) = (spec.name.clone(), crate::state::IdSource::new(world.ids.draw()));
     world.entry([Command::CreateNetwork { spec: Box::new(spec), ids }])?;
     Ok(world.state.network_named(&name).unwrap().id)

@@ -217,7 +217,7 @@ pub fn state() -> State {
     state.put_task(task());
     let leases = [(NODE, vec![subnet("10.4.0.64/26")])].into();
     let (id, subnets) = (NETWORK, vec![subnet("10.4.0.0/24")]);
-    state.put_network(Network { id, meta, spec: network_spec(), subnets, leases });
+    state.put_network(Network { id, meta, spec: network_spec(), subnets, leases, claims: Vec::new() });
     state.put_secret(Secret { id: SECRET, meta, spec: secret_spec(), superseded: false });
     state.put_config(Config { id: CONFIG, meta, spec: config_spec(), superseded: false });
     state

@@ -1,0 +1,180 @@
+//! A standalone container has an address outside of its node's parts of a network when the managers have granted it (ADR 40).
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use model::{AddressClaim, AttachmentSpec, ClaimVerdict, ContainerId, NetworkId};
+use tokio::time::{Instant, timeout_at};
+
+use super::entries::Mark;
+use super::{Containers, Record, Shared, State};
+use crate::network::claims::{answers, needs_claim, verdict};
+use crate::{Error, Result, clock};
+
+/// How long a verdict is waited for: longer than an election takes.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// What the node claims.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// As it was said last. What has once been left out comes back with another ticket.
+    said: Vec<AddressClaim>,
+    /// Containers that are being connected, as they are to be.
+    joining: Vec<Weak<Record>>,
+}
+
+/// Keeps the addresses claimed that a container is being connected with, until its record has them or it is given up.
+pub struct Joining<'a> {
+    shared: &'a Shared,
+    record: Option<Arc<Record>>,
+}
+
+impl Drop for Joining<'_> {
+    fn drop(&mut self) {
+        drop(self.record.take());
+        self.shared.stir();
+    }
+}
+
+impl Containers {
+    /// The node's claims, and its answers to those of others.
+    pub(crate) async fn claims(&self) -> Vec<AddressClaim> {
+        let networks = self.shared.executor.networks();
+        let (mut claims, answers) = {
+            // Addresses are given out under this lock: whoever has it next knows of the claims that are answered here.
+            let mut state = self.shared.state();
+            self.shared.renew_claims(&mut state);
+            let holder = |network, address| holder(&state, network, address);
+            (state.claims.said.clone(), answers(&networks.assigned(), networks.node(), holder))
+        };
+        // The next daemon has to know of them too.
+        if !answers.is_empty() && self.shared.db.flush().await.is_ok() {
+            claims.extend(answers);
+        }
+        claims
+    }
+
+    /// The managers have said something new of claims.
+    pub(crate) fn heed_claims(&self) {
+        self.shared.stir();
+    }
+}
+
+impl Shared {
+    /// Wakes who tells the managers of claims, and who waits for verdicts.
+    fn stir(&self) {
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// The addresses of a container that have to be claimed. Those of a service are its own already.
+    fn wishes(&self, record: &Record) -> Vec<(NetworkId, IpAddr)> {
+        let networks = self.executor.networks();
+        let mut wishes = Vec::new();
+        for spec in record.network.attachments().iter().filter(|_| record.task.is_none() && !record.is_one_off()) {
+            for address in spec.ipv4_address.into_iter().chain(spec.ipv6_address) {
+                let network = networks.named(&spec.network, true);
+                let network = network.filter(|network| needs_claim(&networks.assigned(), network, address));
+                wishes.extend(network.map(|network| (network.id, address)));
+            }
+        }
+        wishes
+    }
+
+    /// Brings the claims to what containers want that run or are about to.
+    fn renew_claims(&self, state: &mut State) {
+        let State { entries, claims: Claims { said, joining }, .. } = state;
+        joining.retain(|record| record.strong_count() > 0);
+        let joining: Vec<Arc<Record>> = joining.iter().filter_map(Weak::upgrade).collect();
+        let active = entries.with(&Mark::Chooser).filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
+        let (before, node) = (std::mem::take(said), self.executor.networks().node());
+        for record in active.chain(joining.iter().map(Arc::as_ref)) {
+            for (network, address) in self.wishes(record) {
+                let is_it = |claim: &AddressClaim| (claim.network, claim.address) == (network, address);
+                if !said.iter().any(is_it) {
+                    let known = before.iter().find(|claim| is_it(claim));
+                    let ticket = known.map_or_else(|| clock::wall().0.unsigned_abs(), |claim| claim.ticket);
+                    said.push(AddressClaim::new(network, address, node, record.name.clone(), ticket));
+                }
+            }
+        }
+    }
+
+    /// Claims the addresses that a container is to be connected with.
+    pub(super) async fn claim_for(&self, id: ContainerId, spec: &AttachmentSpec) -> Result<Joining<'_>> {
+        let networks = self.executor.networks();
+        let mut record = self.state().get(id)?.record.clone();
+        let network = networks.find(&spec.network)?.network.name;
+        record.network = model::NetworkMode::Networks(vec![AttachmentSpec { network, ..spec.clone() }]);
+        let mut joining = Joining { shared: self, record: None };
+        let record = joining.record.insert(Arc::new(record));
+        self.state().claims.joining.push(Arc::downgrade(record));
+        self.await_grants(record, false).await?;
+        Ok(joining)
+    }
+
+    /// Waits until a container that starts has its addresses.
+    pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
+        let (record, is_patient) = {
+            let state = self.state();
+            let entry = state.entries.get(&id).filter(|entry| !self.wishes(&entry.record).is_empty());
+            let Some(entry) = entry else { return Ok(()) };
+            // What comes back with its machine may be there long before the managers, and nobody would start it again.
+            let comes_back = entry.record.spec.restart.condition != model::RestartCondition::No;
+            (entry.record.clone(), comes_back && entry.machine.generation() > 1)
+        };
+        self.await_grants(&record, is_patient).await
+    }
+
+    async fn await_grants(&self, record: &Record, is_patient: bool) -> Result<()> {
+        let networks = self.executor.networks();
+        let (mut changes, mut deadline) = (self.changes.subscribe(), Instant::now() + PATIENCE);
+        let is_wanted = || self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.is_wanted());
+        self.stir();
+        while let Some((claim, verdict)) = self.ungranted(record) {
+            // Managers do not answer for a network that is not attachable.
+            networks.resolve(&record.network, true)?;
+            let is_taken = matches!(verdict, Some(ClaimVerdict::Taken(_)));
+            if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
+                continue;
+            }
+            if !is_taken && is_patient && is_wanted() {
+                deadline = Instant::now() + Duration::from_secs(1);
+                continue;
+            }
+            // Who tries again is to have a verdict of its own.
+            self.state().claims.said.retain(|said| *said != claim);
+            let why = match verdict {
+                Some(ClaimVerdict::Taken(holder)) => format!("belongs to {holder}: choose another one"),
+                Some(_) => {
+                    "is in the part of a node that does not answer, or is of an older release: choose another one"
+                        .into()
+                }
+                None => {
+                    "has to be granted by the managers, and they do not answer, or one is of an older release".into()
+                }
+            };
+            let network = networks.served(claim.network).map(|network| network.name).unwrap_or_default();
+            return Err(Error::NoAddress { network, reason: format!("address {} {why}", claim.address) });
+        }
+        Ok(())
+    }
+
+    /// The first claim for a container that is not granted, with what the managers say of it.
+    fn ungranted(&self, record: &Record) -> Option<(AddressClaim, Option<ClaimVerdict>)> {
+        let mut state = self.state();
+        self.renew_claims(&mut state);
+        let (wishes, assigned) = (self.wishes(record), self.executor.networks().assigned());
+        let own = state.claims.said.iter().filter(|claim| wishes.contains(&(claim.network, claim.address)));
+        let mut verdicts = own.map(|claim| (claim.clone(), verdict(&assigned, claim).cloned()));
+        verdicts.find(|(_, verdict)| *verdict != Some(ClaimVerdict::Granted))
+    }
+}
+
+/// The name of the container that has an address here.
+fn holder(state: &State, network: NetworkId, address: IpAddr) -> Option<String> {
+    let mut records = state.entries.values().filter(|entry| entry.has_addresses()).map(|entry| &entry.record);
+    let has_it =
+        |of: &&Record| of.attachments.iter().any(|on| on.network == network && on.addresses.contains(&address));
+    records.find(has_it).map(|record| record.name.clone())
+}

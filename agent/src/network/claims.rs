@@ -1,0 +1,53 @@
+//! What a node says of addresses that users choose outside of a node's own parts of a network (ADR 40). Pure.
+
+use std::net::IpAddr;
+
+use model::{AddressClaim, Assignments, ClaimVerdict, IpSubnet, Link, NetworkId, NodeId};
+
+use super::served::Served;
+
+fn within(parts: &[IpSubnet], address: IpAddr) -> bool {
+    parts.iter().any(|part| part.contains(address))
+}
+
+/// Whether an address of a network is not this node's to give.
+pub fn needs_claim(assigned: &Assignments, network: &Served, address: IpAddr) -> bool {
+    let is_shared = assigned.data_path_port.is_some() && assigned.networks.contains_key(&network.id);
+    let is_beyond = within(&network.subnets, address) && !within(&network.blocks, address);
+    is_shared && network.link.link == Link::Routed && is_beyond
+}
+
+/// What managers say of this very claim. An earlier one of the same address may have been given back since it was granted.
+pub fn verdict<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ClaimVerdict> {
+    let is_it = |told: &&AddressClaim| (told.node, told.address, told.ticket) == (own.node, own.address, own.ticket);
+    Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_it)?.verdict)
+}
+
+/// Answers to other nodes that want addresses of this one's parts; `holder` names the container that has one here.
+pub fn answers(
+    assigned: &Assignments,
+    node: NodeId,
+    holder: impl Fn(NetworkId, IpAddr) -> Option<String>,
+) -> Vec<AddressClaim> {
+    let mut answers = Vec::new();
+    for network in assigned.networks.values() {
+        let open = network.claims.iter().filter(|claim| claim.node != node && claim.verdict == ClaimVerdict::Open);
+        for claim in open.filter(|claim| within(&network.blocks, claim.address)) {
+            let verdict = match holder(network.id, claim.address) {
+                Some(name) => ClaimVerdict::Taken(format!("container {name}")),
+                None if Served::from(network).gateways.contains(&claim.address) => {
+                    ClaimVerdict::Taken("the gateway".into())
+                }
+                None => ClaimVerdict::Granted,
+            };
+            answers.push(AddressClaim { verdict, ..claim.clone() });
+        }
+    }
+    answers
+}
+
+/// Claims of other nodes on a network, whose addresses this one gives to nobody: it may have answered that they are free.
+pub fn of_others(assigned: &Assignments, node: NodeId, network: NetworkId) -> impl Iterator<Item = &AddressClaim> {
+    let all = assigned.networks.get(&network).into_iter().flat_map(|network| &network.claims);
+    all.filter(move |claim| claim.node != node && claim.stands())
+}

@@ -1,0 +1,99 @@
+//! Addresses that nodes claim for standalone containers: the first to ask has one, if nobody else has it (ADR 40).
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use model::{AddressClaim, ClaimVerdict, Network, NetworkId, Node, NodeId};
+
+use super::claims::fixed_addresses;
+use super::{BRIDGE, Draft};
+
+/// Most claims of one node on one network: each is a route on all others.
+const MOST: usize = 1024;
+
+impl Draft<'_> {
+    /// Takes what a node says: all of its own claims, and its answers to those of others. Nothing of it is refused, as that would
+    /// end its session.
+    pub(super) fn hear_claims(&mut self, node: NodeId, said: &[AddressClaim]) {
+        let claimed = self.state.networks.values().filter(|network| !network.claims.is_empty());
+        let ids = claimed.map(|network| network.id).chain(said.iter().map(|claim| claim.network));
+        for id in ids.collect::<BTreeSet<NetworkId>>() {
+            let Some(network) = self.state.networks.get(&id) else { continue };
+            let said: Vec<&AddressClaim> = said.iter().filter(|claim| claim.network == id).collect();
+            let claims = self.claims_after(network, node, &said);
+            if claims != network.claims {
+                self.put_network(Network { claims, ..network.clone() });
+            }
+        }
+    }
+
+    fn claims_after(&self, network: &Network, node: NodeId, said: &[&AddressClaim]) -> Vec<AddressClaim> {
+        let mut claims = network.claims.clone();
+        claims.retain_mut(|known| {
+            let word = said.iter().find(|word| (word.node, word.address) == (known.node, known.address));
+            if known.node == node {
+                // With another ticket it asks anew for what it was not given.
+                let Some(word) = word.filter(|word| known.is_granted() || word.ticket == known.ticket) else {
+                    return false;
+                };
+                (known.ticket, known.container) = (word.ticket, word.container.clone());
+            } else if let Some(word) = word.filter(|word| word.since == known.since)
+                && known.verdict == ClaimVerdict::Open
+                && network.lessee_of(known.address) == Some(node)
+            {
+                known.verdict = match &word.verdict {
+                    ClaimVerdict::Taken(holder) => ClaimVerdict::Taken(self.on_node(holder, node)),
+                    other => other.clone(),
+                };
+            }
+            true
+        });
+        if !network.spec.attachable || network.spec.name == BRIDGE || network.spec.is_link() {
+            return claims;
+        }
+        let mut own: BTreeSet<IpAddr> = BTreeSet::new();
+        own.extend(claims.iter().filter(|claim| claim.node == node).map(|claim| claim.address));
+        for &word in said.iter().filter(|word| word.node == node) {
+            let is_inside = network.subnets.iter().any(|subnet| subnet.contains(word.address));
+            if is_inside && own.len() < MOST && own.insert(word.address) {
+                let verdict = match (self.holder(network, word.address, node), network.lessee_of(word.address)) {
+                    (Some(holder), _) => ClaimVerdict::Taken(holder),
+                    // It gives addresses out without asking, so it alone knows whether this one is free.
+                    (None, Some(lessee)) if lessee != node => ClaimVerdict::Open,
+                    (None, _) => ClaimVerdict::Granted,
+                };
+                claims.push(AddressClaim { since: self.version, verdict, ..word.clone() });
+            }
+        }
+        claims
+    }
+
+    /// Who has an address that a node asks for, as far as managers know.
+    fn holder(&self, network: &Network, address: IpAddr, asker: NodeId) -> Option<String> {
+        if network.spec.ipam.reserved().any(|reserved| reserved == address) {
+            return Some("the network itself".into());
+        }
+        for service in self.state.services.values() {
+            let vips = service.endpoint.vips.iter().map(|vip| vip.address);
+            if vips.chain(fixed_addresses(&service.spec.network)).any(|held| held == address) {
+                return Some(format!("service {}", service.spec.name));
+            }
+        }
+        // Its service may want another one by now.
+        let mut tasks = self.state.addressed_tasks();
+        if let Some(task) = tasks.find(|task| fixed_addresses(&task.spec.network).any(|held| held == address)) {
+            return Some(format!("task {}", task.name));
+        }
+        let claim = network.claims.iter().find(|it| it.address == address && it.node != asker && it.stands())?;
+        Some(self.claimant(claim))
+    }
+
+    /// Whose a claim is, in words.
+    pub(super) fn claimant(&self, claim: &AddressClaim) -> String {
+        self.on_node(&format!("container {}", claim.container), claim.node)
+    }
+
+    fn on_node(&self, who: &str, node: NodeId) -> String {
+        format!("{who} on node {}", self.state.nodes.get(&node).map_or_else(|| node.to_string(), Node::name))
+    }
+}
