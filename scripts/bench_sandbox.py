@@ -128,7 +128,9 @@ class Sandbox:
             pids = {pid for pid, _ in self.processes()}
             for cgroup in self._cgroup_dirs():
                 for procs in cgroup.rglob("cgroup.procs"):
-                    pids.update(map(int, procs.read_text().split()))
+                    # One that is removed meanwhile has nobody.
+                    with contextlib.suppress(OSError):
+                        pids.update(map(int, procs.read_text().split()))
             return pids - {os.getpid()}
 
         deadline = time.monotonic() + 10

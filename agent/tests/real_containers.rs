@@ -264,6 +264,7 @@ async fn all() {
     said("a manager that reads nothing is told the newest when it does");
     slow_manager::holds_nobody_up(&agent, &node.dir.join("manager.sock")).await;
     agent.networks().teardown().await.unwrap();
+    agent.clean_up();
     agent.shutdown().await.unwrap();
     println!("all passed");
 }
