@@ -1,7 +1,7 @@
 //! Who may ask what of a manager over the network. Pure; [`crate::gate`] holds everybody to it.
 
 use api::identity::Peer;
-use model::{NodeId, NodeRole};
+use model::{Cluster, NodeId, NodeRole};
 
 use crate::state::State;
 
@@ -111,6 +111,23 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
     }
 }
 
+/// Whether a leader speaks: with entries, heartbeats or a raft snapshot, from a manager that the state has.
+pub fn is_a_known_leader(state: &State, peer: &Peer, path: &str) -> bool {
+    let is_member = state.nodes.get(&peer.node).is_some_and(|known| known.key == peer.key && known.manager.is_some());
+    is_member && matches!(path.strip_prefix(RAFT), Some("Append" | "Appends" | "Snapshot"))
+}
+
+/// Whether it may be a manager by entries that `state` lacks: one that was promoted, or has left and joined again. A manager that hears of no
+/// leader has to listen to these, or would never learn.
+pub fn may_be_a_newer_manager(state: &State, peer: &Peer, path: &str) -> bool {
+    let is_agent = state.nodes.get(&peer.node).is_some_and(|known| known.agent_key == peer.key);
+    let is_welcome = |cluster: &Cluster| cluster.id == peer.cluster && !cluster.removed.contains_key(&peer.node);
+    path.starts_with(RAFT)
+        && peer.role == NodeRole::Manager
+        && !is_agent
+        && state.cluster.as_ref().is_some_and(is_welcome)
+}
+
 /// Whether `caller` may ask for `path`; what the request holds is the handler's to check.
 ///
 /// # Errors
@@ -137,7 +154,7 @@ pub fn check(path: &str, caller: Caller) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Cluster, ClusterId, Meta, Node, NodeDescription, NodeState, Timestamp};
+    use model::{ClusterId, Meta, Node, NodeDescription, NodeState, Timestamp};
 
     const NODE: NodeId = NodeId::from_random(1);
 
@@ -207,6 +224,25 @@ mod tests {
             next: None,
         });
         assert!(identify(&early, &peer(NodeRole::Manager), append).unwrap_err().contains("has left"));
+    }
+
+    #[test]
+    fn a_worker_may_have_been_promoted_but_the_removed_stay_out() {
+        let (append, manager, mut state) =
+            ("/orca.swarm.v1.Raft/Append", peer(NodeRole::Manager), state(NodeRole::Worker));
+        assert!(may_be_a_newer_manager(&state, &manager, append) && !is_a_known_leader(&state, &manager, append));
+        assert!(!may_be_a_newer_manager(&state, &manager, ENLIST));
+        assert!(!may_be_a_newer_manager(&state, &peer(NodeRole::Worker), append));
+        assert!(!may_be_a_newer_manager(
+            &state,
+            &Peer { cluster: ClusterId::from_random(8), ..manager.clone() },
+            append
+        ));
+        state.nodes[&NODE].manager = Some(model::ManagerMember { raft: 1, address: String::new() });
+        assert!(is_a_known_leader(&state, &manager, append));
+        assert!(!is_a_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "who asks for votes leads not");
+        state.cluster.as_mut().unwrap().removed.insert(NODE, Timestamp(1));
+        assert!(!may_be_a_newer_manager(&state, &manager, append));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! What stands before a manager's services: it knows who asks, refuses what is not theirs, and passes on to the leader what only the
 //! leader answers, saying for whom.
 
+mod contact;
+
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
@@ -15,6 +17,7 @@ use api::remote::ClientConfig;
 use api::tls::CertificateDer;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, BodyStream, Full, Limited, StreamBody};
+use model::NodeRole;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -22,6 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower_service::Service;
 
+use self::contact::Contact;
 use crate::access::{self, Caller};
 use crate::control::to_status;
 use crate::raft::Leadership;
@@ -37,6 +41,8 @@ const NUMBER: HeaderName = HeaderName::from_static("orca-request");
 /// For whom another manager asks: a certificate in base64, or [`NOBODY`].
 const ON_BEHALF: HeaderName = HeaderName::from_static("orca-on-behalf-of");
 const NOBODY: &str = "-";
+/// What nodes hear that ask a manager which is on its way out.
+const DEMOTED: &str = "the manager that was asked is none any more: try another one";
 
 /// Most bytes of a request of somebody without a certificate.
 const STRANGERS: usize = 64 << 10;
@@ -65,6 +71,7 @@ pub struct Gate {
 struct Shared {
     store: Arc<Store>,
     reach: Arc<Reach>,
+    contact: Contact,
     /// How this manager speaks to others; `None` while it is alone.
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     /// The connection to the leader at this address.
@@ -79,7 +86,10 @@ impl Gate {
         reach: Arc<Reach>,
         tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     ) -> Self {
-        Self { inner, shared: Arc::new(Shared { store, reach, tls, leader: Mutex::default() }) }
+        Self {
+            inner,
+            shared: Arc::new(Shared { store, reach, contact: Contact::default(), tls, leader: Mutex::default() }),
+        }
     }
 }
 
@@ -106,6 +116,14 @@ enum Origin {
     Network(Option<CertificateDer<'static>>),
 }
 
+impl Origin {
+    /// What the certificate says, which the state may have changed since.
+    fn role(&self) -> Option<NodeRole> {
+        let Self::Network(Some(certificate)) = self else { return None };
+        peer(certificate).map(|peer| peer.role)
+    }
+}
+
 impl Gate {
     async fn serve(mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let path = request.uri().path().to_owned();
@@ -117,18 +135,20 @@ impl Gate {
         let (origin, caller) = match on_behalf(request.headers_mut())? {
             None => (direct, asks),
             // Only managers are believed when they name another.
-            Some(origin) if matches!(asks, Caller::Node { role: model::NodeRole::Manager, .. }) => {
+            Some(origin) if matches!(asks, Caller::Node { role: NodeRole::Manager, .. }) => {
                 let caller = self.identify(&origin, &path)?;
                 (origin, caller)
             }
+            // It may not know yet; and whom it asks for has done nothing wrong.
+            Some(_) if direct.role() == Some(NodeRole::Manager) => return Err(Status::unavailable(DEMOTED)),
             Some(_) => return Err(Status::permission_denied("only managers ask on behalf of others")),
         };
-        heed(&mut request, matches!(asks, Caller::Node { role: model::NodeRole::Manager, .. }));
+        heed(&mut request, matches!(asks, Caller::Node { role: NodeRole::Manager, .. }));
         if let Some(node) = request.headers().get(reach::NODE) {
             access::check_reach(&path, caller).map_err(Status::permission_denied)?;
             let node = node.to_str().ok().and_then(|node| node.parse().ok());
             let node = node.ok_or_else(|| Status::invalid_argument("the node that is meant is no id of a node"))?;
-            return match self.leader().await? {
+            return match self.leader(&origin).await? {
                 None => {
                     self.shared.reach.call(node, request).await.map(|answer| self.while_known(answer, &origin, &path))
                 }
@@ -142,7 +162,7 @@ impl Gate {
             return answer(&mut self.inner, request).await;
         }
         if access::is_a_stream(&path) {
-            return match self.leader().await? {
+            return match self.leader(&origin).await? {
                 None => answer(&mut self.inner, request).await,
                 Some(leader) if access::is_apart(&path) => self.pass_on_apart(&leader, mark(request, &origin)?).await,
                 Some(leader) => self.pass_on(&leader, mark(request, &origin)?).await.map_err(Lost::into_status),
@@ -157,10 +177,10 @@ impl Gate {
     fn while_allowed(&self, body: Body, origin: &Origin, path: String) -> Body {
         let Origin::Network(Some(certificate)) = origin else { return body };
         let Some(peer) = peer(certificate) else { return body };
-        let store = Arc::downgrade(&self.shared.store);
+        let (store, contact) = (Arc::downgrade(&self.shared.store), self.shared.contact.clone());
         let check = move |frame| {
-            let state = store.upgrade().ok_or_else(|| Status::unavailable("this manager has stopped"))?.snapshot();
-            let allowed = access::identify(&state, &peer, &path).and_then(|caller| access::check(&path, caller));
+            let store = store.upgrade().ok_or_else(|| Status::unavailable("this manager has stopped"))?;
+            let allowed = contact.identify(&store, &peer, &path).and_then(|caller| access::check(&path, caller));
             allowed.map_err(Status::permission_denied).and(frame)
         };
         Body::new(StreamBody::new(futures::StreamExt::map(BodyStream::new(body), check)))
@@ -206,7 +226,7 @@ impl Gate {
             let request = Request::from_parts(parts.clone(), Body::new(Full::new(body.clone())));
             let store = &self.shared.store;
             let is_here = access::only_proposes(parts.uri.path()) && store.leads() && store.raft().is_confirmed();
-            let leader = if is_here { None } else { self.leader().await? };
+            let leader = if is_here { None } else { self.leader(origin).await? };
             let mut leadership = self.shared.store.leadership();
             let other = |now: &Leadership| match (&leader, now) {
                 (None, now) => !matches!(now, Leadership::Leads { .. }),
@@ -254,24 +274,30 @@ impl Gate {
             Origin::Network(Some(certificate)) => {
                 let peer = peer(certificate);
                 let peer = peer.ok_or_else(|| Status::unauthenticated("the certificate names no node of a cluster"))?;
-                let state = self.shared.store.snapshot();
-                if state.cluster.is_none() && access::is_the_leaders(path) {
+                let Shared { store, contact, .. } = &*self.shared;
+                if access::is_the_leaders(path) && store.snapshot().cluster.is_none() {
                     return Err(Status::unavailable("this manager is not up to date yet: try another one"));
                 }
-                access::identify(&state, &peer, path).map_err(Status::permission_denied)
+                contact.identify(store, &peer, path).map_err(Status::permission_denied)
             }
         }
     }
 
-    /// Where the leader is; `None`: here.
-    async fn leader(&self) -> Result<Option<String>, Status> {
-        let found = tokio::time::timeout(ELECTION, self.find_leader()).await;
-        found.unwrap_or_else(|_| {
+    /// Where the leader is; `None`: here. A manager that was demoted cannot ask there for other nodes: they are sent on at once.
+    async fn leader(&self, origin: &Origin) -> Result<Option<String>, Status> {
+        let leader = tokio::time::timeout(ELECTION, self.find_leader()).await.unwrap_or_else(|_| {
             Err(Status::unavailable(
                 "the managers have no leader: more than half of them must run and reach each other (their daemons' logs \
                  tell)",
             ))
-        })
+        })?;
+        let store = &self.shared.store;
+        let is_demoted =
+            || store.snapshot().nodes.get(&store.node()).is_some_and(|it| it.spec.role == NodeRole::Worker);
+        if leader.is_some() && matches!(origin, Origin::Network(_)) && is_demoted() {
+            return Err(Status::unavailable(DEMOTED));
+        }
+        Ok(leader)
     }
 
     /// One that is cut off goes on believing that it leads, with what it knew then: it has to be confirmed.

@@ -11,7 +11,7 @@ use api::swarm::{
 };
 use model::{Availability, Cluster, ClusterIdentity, ManagerMember, Node, NodeId, NodeRole, NodeSpec, Projects};
 use ring::digest::{SHA256, digest};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::access::Caller;
 use crate::ca;
@@ -71,11 +71,7 @@ impl MembershipApi {
     /// told so at once, and they do without as soon as they can.
     async fn resign(&self, node: NodeId) -> Result<(), Status> {
         let spared = check_demotion(&self.store, node).await;
-        let Some(known) = self.store.snapshot().nodes.get(&node).cloned() else { return Ok(()) };
-        if known.spec.role == NodeRole::Manager {
-            let spec = NodeSpec { role: NodeRole::Worker, ..known.spec };
-            self.change(Command::UpdateNode { node, spec, seen: known.meta.version }).await?;
-        }
+        self.demote(node).await?;
         if let Err(Error::Needed { silent, .. }) = spared {
             return Err(Status::failed_precondition(format!(
                 "too few managers are left to decide anything until these answer: {}. If they do not come back, run `orca swarm init \
@@ -88,6 +84,19 @@ impl MembershipApi {
         let out = async { while !is_out(&self.store.snapshot()) && changes.changed().await.is_ok() {} };
         let late = |_| Status::failed_precondition("the other managers cannot do without this one yet");
         tokio::time::timeout(RESIGN, out).await.map_err(late)
+    }
+
+    /// Makes a node a worker, whatever its agent tells of it meanwhile.
+    async fn demote(&self, node: NodeId) -> Result<(), Status> {
+        loop {
+            let known = self.store.snapshot().nodes.get(&node).cloned();
+            let Some(known) = known.filter(|known| known.spec.role == NodeRole::Manager) else { return Ok(()) };
+            let spec = NodeSpec { role: NodeRole::Worker, ..known.spec };
+            match self.change(Command::UpdateNode { node, spec, seen: known.meta.version }).await {
+                Err(stale) if stale.code() == Code::Aborted => {}
+                result => return result.map(drop),
+            }
+        }
     }
 
     /// Takes note of where a node is now.
@@ -113,6 +122,12 @@ impl MembershipApi {
                  it join again",
             )
         })
+    }
+
+    /// Whether a node has joined, and has not left.
+    fn is_in(&self, node: &str) -> bool {
+        let has_key = |node| self.store.snapshot().nodes.get(&node).is_some_and(|known| !known.key.is_empty());
+        node.parse::<NodeId>().is_ok_and(has_key)
     }
 
     /// Lets in who has the secret of a role, and lets nodes that are in renew.
@@ -142,6 +157,13 @@ impl MembershipApi {
             }
             Caller::Local | Caller::Stranger => role_of(&identity, &request.secret)?,
         };
+        // A node shows its id and its public key to everybody who connects.
+        if self.is_in(&request.node) && !api::identity::is_signed_by(&request.certificate_request, &request.public_key)
+        {
+            return Err(Status::permission_denied(
+                "that node has joined already, and the request is not signed with its key",
+            ));
+        }
         let availability = api::types::Availability::try_from(request.availability).map(Availability::from);
         let availability = availability.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let address = request.address.clone();
@@ -170,7 +192,7 @@ impl Membership for MembershipApi {
         let caller = caller(&request);
         let request = request.into_inner();
         let key = ca::key_of(&request.public_key).map_err(|error| to_status(&error))?;
-        let is_new = !matches!(caller, Caller::Node { .. }) && !request.secret.is_empty();
+        let is_new = !self.is_in(&request.node);
         let Node { id: node, spec, agent_key, .. } = self.admit(caller, &request, key.clone()).await?;
         let (cluster, identity) = self.open()?;
         let role = if agent_key == key { NodeRole::Worker } else { spec.role };

@@ -106,6 +106,49 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
     assert!(has(cluster.host(led), "day19") && has(cluster.host(led), "today"));
 }
 
+#[test]
+fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
+    let mut cluster = start(4);
+    cluster.form(3, 1);
+    cluster.wait_for("three managers", || managers(&cluster, 3) == 3);
+    cluster.wait_for("all know the worker", || cluster.host(3).orca(&["swarm", "verify"]).status.success());
+    cluster.stop_daemon(3);
+    let first = cluster.host(1);
+    first.ok(&["node", "promote", "host4"]);
+    cluster.wait_for("it is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
+    first.ok(&["node", "demote", "host1"]);
+    cluster.wait_for("two are left that answer", || managers(&cluster, 4) == 2);
+    // The other one hands over when it ends.
+    while leader(&cluster, 4) != Some(4) {
+        cluster.stop_daemon(2);
+        cluster.start_daemon(2);
+        cluster.wait_for("both answer", || managers(&cluster, 4) == 2);
+    }
+    write(cluster.host(4), "meanwhile");
+    cluster.start_daemon(3);
+    cluster.wait_for("it is heard", || managers(&cluster, 4) == 3);
+    assert!(has(cluster.host(3), "meanwhile"));
+}
+
+/// It hands the lead over while its own request is under way, which has to be asked again at another manager.
+#[test]
+fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
+    let mut cluster = start(2);
+    cluster.form(2, 0);
+    cluster.wait_for("two managers", || managers(&cluster, 2) == 2);
+    let (first, second) = (cluster.host(1), cluster.host(2));
+    cluster.wait_for("both know where both are", || {
+        [first, second].iter().all(|host| host.ok(&["info"]).matches(":2377").count() >= 2)
+    });
+    let led = leader(&cluster, 1).unwrap();
+    let left = cluster.host(led).orca(&["swarm", "leave", "--force"]);
+    assert!(left.status.success() && left.stderr.is_empty(), "{left:?}");
+    let mut expected = [format!("host{led} Down Active"), format!("host{} Ready Active Leader", 3 - led)];
+    expected.sort();
+    assert_eq!(node_ls(cluster.host(3 - led)), expected);
+    write(cluster.host(3 - led), "alone");
+}
+
 /// What a host shows to others.
 fn identity(host: &Host) -> api::tls::Identity {
     let read = |name: &str| std::fs::read_to_string(host.data_dir().join("swarm").join(name)).unwrap();
@@ -154,6 +197,23 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     denied(session.unwrap_err(), "the certificate is not of node");
 }
 
+/// Has somebody with a token join as a node that is there, whose id and public key are no secret.
+async fn supplant(token: &str, manager: &str, victim: api::tls::Identity) {
+    let token: model::JoinToken = token.trim().parse().unwrap();
+    let (config, address) =
+        (api::tls::stranger(token.digest).unwrap().into(), format!("{manager}:2377").parse().unwrap());
+    let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();
+    let request = api::swarm::IssueRequest {
+        secret: token.secret.reveal().to_vec(),
+        node: api::identity::peer(&api::identity::certificate(&victim.cert).unwrap()).unwrap().node.to_string(),
+        public_key: api::identity::NodeKey::from_pem(&victim.key).unwrap().public,
+        address: "10.77.0.99".into(),
+        ..Default::default()
+    };
+    let status = api::swarm::membership_client::MembershipClient::new(channel).issue(request).await.unwrap_err();
+    assert!(status.message().contains("not signed with its key"), "{status}");
+}
+
 #[test]
 fn noise_on_every_port_harms_nobody() {
     let mut cluster = start(2);
@@ -180,13 +240,14 @@ fn noise_on_every_port_harms_nobody() {
     }
     assert_eq!(node_ls(first), ["host1 Ready Active Leader", "host2 Ready Active"]);
     assert_eq!(places(first), ["host1", "host2"], "nothing was started again");
-    first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
+    let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     // A worker's certificate is good for what a worker does.
     let (worker, shown) = (identity(cluster.host(2)), identity(first));
     let certificate: String = shown.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
     cluster.host(2).on_its_network(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(forge(worker, address.clone(), certificate));
+        runtime.block_on(supplant(&token, &address, shown));
     });
     let other = cluster.host(2).ok(&["ps", "-q", "--no-trunc"]);
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");

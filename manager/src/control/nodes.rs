@@ -160,7 +160,8 @@ pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result
     let UpdateNodeRequest { node, spec, seen } = request;
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request says nothing of the node"))?;
     let (node, spec) = (parse(&node)?, NodeSpec::try_from(spec)?);
-    if spec.role == NodeRole::Worker {
+    let was_manager = api.store.snapshot().nodes.get(&node).is_some_and(|it| it.spec.role == NodeRole::Manager);
+    if was_manager && spec.role == NodeRole::Worker {
         check_demotion(&api.store, node).await.map_err(|error| to_status(&error))?;
     }
     api.change(Command::UpdateNode { node, spec, seen }).await?;

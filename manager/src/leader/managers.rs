@@ -63,7 +63,7 @@ fn due(state: &State, members: &[Member], own: u64) -> Vec<Change> {
 /// # Errors
 /// [`Error::Needed`].
 pub fn check_demotion(state: &State, members: &[Member], node: NodeId) -> Result<(), Error> {
-    let leaving = state.nodes.get(&node).filter(|node| node.spec.role == NodeRole::Manager);
+    let leaving = state.nodes.get(&node);
     let raft = leaving.and_then(|node| node.manager.as_ref()).map(|manager| manager.raft);
     let counts = members.iter().any(|member| Some(member.raft) == raft && member.votes && member.answers);
     let Some(leaving) = leaving.filter(|_| counts) else { return Ok(()) };
@@ -201,6 +201,9 @@ mod tests {
         assert!(error.contains("web3") && error.contains("does not answer"), "{error}");
         assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other");
         assert!(check_demotion(&three, &members, node(3)).is_ok(), "it is no loss");
+        three.nodes[&node(2)].spec.role = NodeRole::Worker;
+        assert!(check_demotion(&three, &members, node(2)).is_err(), "who asks the next leader again hears the same");
+        three.nodes[&node(2)].spec.role = NodeRole::Manager;
         // Of those that stay, one is the majority of one.
         three.nodes[&node(3)].spec.role = NodeRole::Worker;
         assert!(check_demotion(&three, &members, node(2)).is_ok());

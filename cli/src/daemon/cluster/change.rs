@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use agent::session::SessionStatus;
 use api::swarm::{InitReply, InitRequest, JoinReply, JoinRequest, LeaveRequest};
-use manager::control;
 use manager::raft::Leadership;
 use manager::state::OpenCluster;
+use manager::{Manager, control};
 use model::{AddressPool, Availability, ClusterSpec, JoinToken, KeptKey, ManagerMember, NodeRole, Projects};
 use tonic::{Code, Status};
 
@@ -48,9 +48,32 @@ fn own_projects(running: &Running) -> Projects {
 
 /// What goes with the last manager, in brackets.
 fn state_of_last(running: &Running) -> String {
-    let is_last = running.manager.as_ref().is_some_and(|manager| manager.store().raft().members().len() == 1);
+    let is_last = running.manager.as_ref().is_some_and(|manager| is_last(manager));
     let state = if is_last { own_projects(running).summary() } else { String::new() };
     if state.is_empty() { state } else { format!(" ({state})") }
+}
+
+fn is_last(manager: &Manager) -> bool {
+    manager.store().raft().members().len() == 1
+}
+
+/// Whether a manager knows of a leader within the time that it takes to elect one.
+async fn finds_leader(manager: &Manager) -> bool {
+    let mut leadership = manager.store().leadership();
+    let leader = leadership.wait_for(|now| !matches!(now, Leadership::Follows { leader: None }));
+    tokio::time::timeout(ELECTION, leader).await.is_ok()
+}
+
+/// What is left to do where a node has gone and no manager knows.
+fn unheard(document: &Document, reason: &str) -> String {
+    let todo = match document.role {
+        NodeRole::Manager => {
+            "they count on its vote until `orca node demote` and `orca node rm` on one of them, or, where too few are left to decide that, \
+             `orca swarm init --force-new-cluster`"
+        }
+        NodeRole::Worker => "they list it until `orca node rm` on one of them",
+    };
+    format!("the managers could not be told that this node leaves ({reason}): {todo}")
 }
 
 impl Cluster {
@@ -279,44 +302,34 @@ impl Cluster {
                 state_of_last(&running)
             )));
         }
-        let told = match request.force && self.is_forsaken(&running).await {
-            true => Err(Status::unavailable("there is no other one, or no leader")),
-            false => self.depart(&document, request.force).await,
+        let told = match running.manager.as_ref().filter(|_| request.force) {
+            Some(manager) if is_last(manager) => Ok(String::new()),
+            Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("they have no leader")),
+            _ => self.depart(&document, request.force).await,
         };
-        if let Ok(projects) = &told
-            && !projects.is_empty()
-        {
-            return Err(Status::failed_precondition(format!(
-                "the containers of {projects} run on this node only, and would be removed (volumes stay). Take them down first, or give --force"
-            )));
-        }
-        let mut lost = String::new();
-        if let Err(error) = told {
-            // Only who was removed has nobody to tell.
-            if !request.force && error.code() != Code::PermissionDenied {
+        let lost = match told {
+            Ok(projects) if projects.is_empty() => String::new(),
+            Ok(projects) => {
+                return Err(Status::failed_precondition(format!(
+                    "the containers of {projects} run on this node only, and would be removed (volumes stay). Take them down first, or give --force"
+                )));
+            }
+            // Who was removed has nobody to tell.
+            Err(error) if error.code() == Code::PermissionDenied => String::new(),
+            Err(error) if !request.force => {
                 return Err(Status::unavailable(format!(
                     "no manager could be told ({}); give --force to leave all the same",
                     error.message()
                 )));
             }
-            tracing::warn!(reason = error.message(), "the managers do not know that this node leaves");
-            if error.code() == Code::FailedPrecondition {
-                lost = error.message().to_owned();
-            }
+            Err(error) if error.code() == Code::FailedPrecondition => error.message().to_owned(),
+            Err(error) => unheard(&document, error.message()),
+        };
+        if !lost.is_empty() {
+            tracing::warn!(reason = lost, "the managers have not let this node go");
         }
         self.become_alone(&mut running).await?;
         Ok(lost)
-    }
-
-    /// Whether this node's manager is the last one, or knows of no leader for longer than it takes to elect one.
-    async fn is_forsaken(&self, running: &Running) -> bool {
-        let Some(manager) = &running.manager else { return false };
-        if manager.store().raft().members().len() == 1 {
-            return true;
-        }
-        let mut leadership = manager.store().leadership();
-        let leader = leadership.wait_for(|now| !matches!(now, Leadership::Follows { leader: None }));
-        tokio::time::timeout(ELECTION, leader).await.is_err()
     }
 
     async fn become_alone(&self, running: &mut Running) -> Result<(), Status> {
