@@ -35,12 +35,14 @@ pub struct Liveness {
     heard: BTreeMap<NodeId, Duration>,
     /// Those that are not down, the one that was heard of first before all others.
     order: BTreeSet<(Duration, NodeId)>,
+    /// Those whose machines answer while their daemons do not.
+    standing: BTreeSet<NodeId>,
 }
 
 impl Default for Liveness {
     fn default() -> Self {
-        let (ended, heard, order) = Default::default();
-        Self { patience: ClusterSpec::default().heartbeat, ended, heard, order }
+        let (ended, heard, order, standing) = Default::default();
+        Self { patience: ClusterSpec::default().heartbeat, ended, heard, order, standing }
     }
 }
 
@@ -97,6 +99,16 @@ impl Liveness {
     /// How long after a node was last heard of, at this time, it may have had a lease.
     pub fn lease(&self, heard: Duration) -> Duration {
         self.patience.max(self.ended.saturating_sub(heard))
+    }
+
+    /// The daemons of these nodes, and of no others, are there and say nothing.
+    pub fn stand_still(&mut self, nodes: BTreeSet<NodeId>) {
+        self.standing = nodes;
+    }
+
+    /// Whether a node's daemon is there and says nothing.
+    pub fn stands_still(&self, node: NodeId) -> bool {
+        self.standing.contains(&node)
     }
 
     /// The nearest deadline.

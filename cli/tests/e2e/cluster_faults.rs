@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::with_busybox;
-use crate::hosts::Cluster;
+use crate::hosts::{Cluster, Host};
 
 /// Six times as long as a node may be silent.
 const STANDSTILL: Duration = Duration::from_secs(30);
@@ -77,18 +77,22 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     let first = leader(&cluster, 1).unwrap();
     let [second, third] = others(first)[..] else { panic!() };
     write(&cluster, first, "before");
-    // What runs on the others is not touched, nor what nobody but the node itself runs.
+    // Tasks are not touched, the leader's own neither, nor what nobody but the node itself runs.
     for number in 1..=3 {
         cluster.host(number).ok(&["run", "-d", "--name", "own", "--network", "none", "busybox", "sleep", "600"]);
     }
     let pids = || -> Vec<String> {
-        (1..=3).map(|number| cluster.host(number).ok(&["inspect", "-f", "{{.State.Pid}}", "own"])).collect()
+        let of = |host: &Host| {
+            let running = host.ok(&["ps", "-q"]);
+            host.ok(&[&["inspect", "-f", "{{.State.Pid}}"][..], &running.lines().collect::<Vec<_>>()].concat())
+        };
+        cluster.hosts.iter().map(of).collect()
     };
-    let elsewhere = format!("node.hostname!=host{first}");
-    let service = ["--name", "web", "--replicas", "2", "--constraint", &elsewhere, "busybox", "sleep", "600"];
+    let service = ["--name", "web", "--replicas", "3", "busybox", "sleep", "600"];
     cluster.host(first).ok(&[&["service", "create", "-q"], &service[..]].concat());
     let tasks = || cluster.host(second).ok(&["service", "ps", "-q", "--no-trunc", "web"]);
     let before = (pids(), tasks());
+    assert!(before.0.iter().all(|pids| pids.lines().count() == 2), "a task a node: {before:?}");
     cluster.suspend_daemon(first);
     let begin = Instant::now();
     write(&cluster, second, "meanwhile");
@@ -97,6 +101,9 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     cluster.slow(second, Some(256));
     write(&cluster, second, "slow");
     cluster.slow(second, None);
+    cluster.wait_for("users are told why its task stays", || {
+        String::from_utf8_lossy(&cluster.host(second).orca(&["node", "ls"]).stderr).contains("the daemon stands still")
+    });
     std::thread::sleep(STANDSTILL.saturating_sub(begin.elapsed()));
     cluster.resume_daemon(first);
     // It takes itself for the leader no longer than it needs to hear of another.

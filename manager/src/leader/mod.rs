@@ -13,6 +13,7 @@ mod managers;
 mod nodes;
 pub mod plan;
 mod rotation;
+mod standstill;
 
 use std::sync::Arc;
 

@@ -9,9 +9,10 @@ use model::{Node, NodeId, NodeState, TaskId, Timestamp};
 use tokio::sync::Notify;
 
 use super::backoff::Backoff;
+use super::standstill::{self, Knocks};
 use crate::error::Error;
 use crate::liveness::{self, Down, Event, Liveness};
-use crate::orchestrator::lost::{self, Wait};
+use crate::orchestrator::lost::{self, Reason, Wait};
 use crate::state::{Command, Entry, State, apply};
 use crate::store::{self, Store};
 
@@ -33,7 +34,7 @@ struct Watched {
     heard: BTreeSet<NodeId>,
     /// Missed their deadline since the last look.
     down: BTreeSet<NodeId>,
-    /// When a task on a node that is down is given up next.
+    /// When a task on a node that is down may be given up next.
     gives_up: Option<Duration>,
     /// Their tasks were given up at the last look, which may not be in the state yet.
     given_up: BTreeSet<NodeId>,
@@ -65,9 +66,12 @@ impl NodeWatch {
     pub(super) async fn run(&self, store: &Store) {
         self.begin(&store.snapshot(), store::now());
         let mut changes = store.watch();
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut knocks) = (Backoff::default(), Knocks::default());
         loop {
             changes.mark_unchanged();
+            if let Some(standing) = knocks.knock(store).await {
+                self.watched().liveness.stand_still(standing);
+            }
             if let Err(error) = self.look(store).await {
                 backoff.wait("the states of nodes can't be changed", &error).await;
                 if error.is_full_disk() {
@@ -146,7 +150,10 @@ impl NodeWatch {
         let mut draft = state.clone();
         let _ = apply(&mut draft, &Entry::new(Timestamp::NEVER, commands.clone()));
         let lost = lost::give_up(&draft, &watched.liveness, now);
-        watched.gives_up = lost.waiting.values().map(|wait| now + wait.left).min();
+        // A machine may go while its daemon stands still.
+        let left =
+            |wait: &Wait| if wait.reason == Reason::Standstill { wait.left.min(standstill::AGAIN) } else { wait.left };
+        watched.gives_up = lost.waiting.values().map(|wait| now + left(wait)).min();
         watched.given_up = lost.commands.iter().filter_map(|command| node_of(&draft, command)).collect();
         commands.extend(lost.commands);
         commands

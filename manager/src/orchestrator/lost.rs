@@ -1,5 +1,5 @@
 //! Tasks of nodes that are down: they are given up, so that others take their place. Mostly at once; not while they may still run and
-//! must not run twice, nor when so many nodes are gone that it is rather the network.
+//! must not run twice, nor when so many nodes are gone that it is rather the network, nor while only a daemon stands still.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use crate::state::{Command, State};
 
 /// When most nodes are gone at once, their tasks wait for them so many times as long as a node may be silent.
 const PATIENCE: u32 = 6;
+/// How long containers that run are left to a daemon that stands still.
+const STANDSTILL: Duration = Duration::from_secs(60);
 
 /// What becomes of tasks on nodes that are down.
 #[derive(Debug, Default, PartialEq)]
@@ -37,6 +39,8 @@ pub struct Wait {
 pub enum Reason {
     /// It must not run twice, and may do so until its node has lost its lease.
     Leased,
+    /// Its machine answers, so it is likely to run on: the daemon is stopped, or waits for its disk or its memory.
+    Standstill,
     /// Most nodes are gone at once.
     Many {
         /// So many.
@@ -50,6 +54,7 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
             Reason::Leased => write!(f, "what must not run twice may still run there")?,
+            Reason::Standstill => write!(f, "the daemon stands still while its machine answers, which may pass")?,
             Reason::Many { lost, of } => write!(f, "{lost} of {of} nodes were lost at once, which may pass")?,
         }
         write!(f, "; given up in {} s unless the node is heard", self.left.as_secs() + 1)
@@ -70,8 +75,11 @@ pub fn give_up(state: &State, liveness: &Liveness, now: Duration) -> Lost {
         let lease = liveness.lease(now.saturating_sub(silence));
         for task in state.tasks_on(node.id).filter(|task| may_be_given_up(state, node, task)) {
             let leased = task.fence.map(|_| lapse(lease, task.spec.container.stop_grace()));
-            let reasons =
-                [leased.map(|wait| (wait, Reason::Leased)), many.map(|many| (PATIENCE * liveness.patience(), many))];
+            let reasons = [
+                leased.map(|wait| (wait, Reason::Leased)),
+                many.map(|many| (PATIENCE * liveness.patience(), many)),
+                (liveness.stands_still(node.id) && needs_no_daemon(task)).then_some((STANDSTILL, Reason::Standstill)),
+            ];
             let longest =
                 reasons.into_iter().flatten().filter(|(wait, _)| *wait > silence).max_by_key(|(wait, _)| *wait);
             match longest {
@@ -98,6 +106,11 @@ fn many(state: &State, liveness: &Liveness, now: Duration) -> Option<Reason> {
         }
     }
     (lost > 1 && 2 * lost > of).then_some(Reason::Many { lost, of })
+}
+
+/// Whether a task does what it is to do without its daemon: one with a lease is ended by its shim.
+pub fn needs_no_daemon(task: &Task) -> bool {
+    task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fence.is_none()
 }
 
 /// A task that is pinned to the node waits for it, unless it is to end anyway.
@@ -133,6 +146,22 @@ mod tests {
         world.settle();
         let next = world.task("web");
         assert_eq!((next.node, next.tries), (Some(node(2)), 0));
+    }
+
+    #[test]
+    fn what_runs_is_left_to_a_daemon_that_stands_still_for_a_while() {
+        let (world, mut liveness) = (down(2, false), Liveness::default());
+        step(&mut liveness, Event::Heard(node(1)), Duration::ZERO);
+        step(&mut liveness, Event::Heard(node(2)), STANDSTILL);
+        let given_up = |world: &World, liveness: &Liveness, now| give_up(&world.state, liveness, now).commands.len();
+        let soon = STANDSTILL / 2;
+        assert_eq!(given_up(&world, &liveness, soon), 1);
+        liveness.stand_still([node(1)].into());
+        let wait = give_up(&world.state, &liveness, soon).waiting[&world.task("web").id];
+        assert_eq!(wait, Wait { left: soon, reason: Reason::Standstill });
+        assert_eq!((given_up(&world, &liveness, soon), given_up(&world, &liveness, STANDSTILL)), (0, 1));
+        // What is to end waits for nobody.
+        assert!(!needs_no_daemon(&Task { desired: TaskState::Shutdown, ..world.task("web") }));
     }
 
     #[test]

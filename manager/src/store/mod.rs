@@ -92,6 +92,9 @@ impl Store {
     /// Managers that the leader has not heard of lately; only the leader knows.
     pub fn unreachable(&self) -> Vec<NodeId> {
         let silent = self.raft.unreachable();
+        if silent.is_empty() {
+            return Vec::new();
+        }
         let state = self.snapshot();
         let is_silent =
             |node: &&model::Node| node.manager.as_ref().is_some_and(|manager| silent.contains(&manager.raft));
