@@ -307,3 +307,24 @@ fn a_local_exec_reads_from_its_client_and_loses_nothing() {
     assert!(output.stdout == sent, "{} bytes", output.stdout.len());
     assert_eq!(output.status.code(), Some(3));
 }
+
+#[test]
+fn pipes_that_do_not_block_lose_nothing() {
+    let node = Node::start().with_busybox();
+    node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "600"]);
+    let script = "echo ready; cat; head -c 4000000 /dev/zero";
+    for verb in [&["exec", "-i", "box"][..], &["run", "-i", "--rm", "busybox"]] {
+        let ((input, mut feed), (shown, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+        rustix::io::ioctl_fionbio(&input, true).and(rustix::io::ioctl_fionbio(&output, true)).unwrap();
+        let mut child = node.orca_command(verb).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
+        let (mut shown, mut text) = (BufReader::new(shown), String::new());
+        // By now it has found its input empty, and soon it finds its output full.
+        shown.read_line(&mut text).unwrap();
+        feed.write_all(b"late\n").unwrap();
+        drop(feed);
+        std::thread::sleep(Duration::from_millis(500));
+        shown.read_to_string(&mut text).unwrap();
+        assert!(child.wait().unwrap().success() && text.starts_with("ready\nlate\n"), "{verb:?}");
+        assert_eq!(text.len(), 4_000_011, "{verb:?}");
+    }
+}
