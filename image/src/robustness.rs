@@ -46,6 +46,7 @@ fn unpack(dir: &Path, archive: &[u8], limits: Limits) -> Result<()> {
 #[test]
 fn hostile_layers_are_refused_by_name() {
     let dir = tempfile::tempdir().unwrap();
+    assert!(Limits::default().entries < 1_000_000, "a million files are refused as 1,001 are here");
     let limits = Limits { entries: 1000, bytes: 1 << 20 };
     let file = |path: &str| entry(path, Kind::File(1));
     let link = |path: &str, to: &str| entry(path, Kind::Symlink(to.as_bytes().to_vec()));
@@ -142,6 +143,11 @@ fn a_bomb_is_refused_before_it_goes_off() {
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
     let store = crate::content::ContentStore::open(dir.path(), &dir.path().join("staging")).unwrap();
     let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a bomb was taken") };
+    assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
+    // A copy is not told how large it is: it ends when too much has come of too little.
+    let (owner, conflicts, within) = (Owner::Caller, Conflicts::Refused, Within::Root);
+    let options = ExtractOptions { owner, conflicts, keep_directories: false, within, rename: None };
+    let error = extract(member.repeat(640).as_slice(), &Root::open(dir.path()).unwrap(), b"", options).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 }
 

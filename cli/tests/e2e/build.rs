@@ -103,11 +103,13 @@ fn mounts_secrets_networks_and_ignored_files() {
         RUN --mount=type=bind,target=/src,rw --mount=type=tmpfs,target=/t cp /src/a.txt /copied && echo w > /src/w && touch /t/x; ls /src\n\
         RUN --mount=type=bind,source=one,target=/one test -f /one/file\n\
         WORKDIR /here\nRUN --mount=source=one test -f file && test -f /here/file\n\
-        RUN --network=none ip addr | grep -c ^[0-9]\nRUN --network=host true\n\
+        RUN --network=none test $(ip -o link | wc -l) = 1\nRUN --network=host ip link show of-the-host\n\
         RUN --mount=type=cache,id=two,target=/x,sharing=locked --mount=type=cache,id=two,target=/y,sharing=locked touch /x/f && test -e /y/f\n\
         RUN test ! -e /cache/n && test ! -e /run/secrets && test ! -e /src\n";
     let node =
         context(&[("Dockerfile", file), ("a.txt", "a"), ("one/file", ""), ("no.md", ""), (".dockerignore", "*.md")]);
+    node.in_host(&["ip", "link", "add", "of-the-host", "type", "bridge"]);
+    node.in_host(&["ip", "address", "add", "192.0.2.1/24", "dev", "of-the-host"]);
     let secret = node.file("secret.txt", "a-word-that-is-nowhere-else\n");
     let secret = format!("id=s,src={}", secret.display());
     let args = ["-t", "m", "--secret", &secret, "--secret", "id=e,env=NO_COLOR", "--no-cache", "ctx"];
@@ -125,6 +127,15 @@ fn mounts_secrets_networks_and_ignored_files() {
     let own = ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
     let told = build(&node, &own);
     assert!(told.contains("forge has 1 arg") && told.contains("then late"), "{told}");
+    // By default it has a network of its own, with what is published and nothing else of the node.
+    node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
+    node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
+    node.wait_for("both answer", || {
+        [8080, 8081].iter().all(|port| node.get(&format!("http://192.0.2.1:{port}/passwd")).is_some())
+    });
+    let own = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && ! wget -O - 192.0.2.1:8081/passwd\n";
+    node.file("ctx/Dockerfile", own);
+    build(&node, &["ctx"]);
     let kept = node.ok(&["buildx", "du", "--verbose"]);
     assert!(kept.contains("\tRUN --mount=type=cache,id=two\n") && kept.contains("\texec.cachemount\n"), "{kept}");
     assert_eq!(

@@ -87,7 +87,9 @@ fn debian_with_packages_and_a_compiled_program_runs_on_one_node_and_on_five() {
     assert!(up(&cluster).contains("compiled, as 0"), "what its stage prints");
     assert_eq!(cluster.host(1).ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]), "compiled, as 1\n");
     cluster.form(1, 4);
-    assert!(!up(&cluster).contains("compiled, as 0"), "a cluster's node has what it built before");
+    std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();
+    let told = up(&cluster);
+    assert!(told.contains("changed, as 0") && !told.contains("Setting up tcc"), "it has what it built before: {told}");
     cluster.host(1).ok(&["compose", "-f", project, "down", "-t", "0"]);
     cluster.wait_for("the image is known", || {
         cluster.host(1).orca(&["stack", "deploy", "-c", project, "shop"]).status.success()
@@ -95,6 +97,6 @@ fn debian_with_packages_and_a_compiled_program_runs_on_one_node_and_on_five() {
     assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4", "host5"]);
     for host in &cluster.hosts {
         let id = host.ok(&["ps", "-q"]);
-        assert_eq!(host.ok(&["exec", id.trim(), "hello"]), "compiled, as 1\n");
+        assert_eq!(host.ok(&["exec", id.trim(), "hello"]), "changed, as 1\n");
     }
 }

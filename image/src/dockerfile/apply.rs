@@ -1,5 +1,6 @@
 //! What instructions make of an image's config, and nothing else.
 
+use super::expand::check_size;
 use super::{Command, Expander, Kind, Reason};
 use crate::manifest::{RunConfig, Unit};
 
@@ -12,11 +13,14 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
         Kind::Cmd(own) => config.cmd = Some(command(config, own)),
         Kind::Entrypoint(own) => config.entrypoint = Some(command(config, own)),
         Kind::Env(pairs) => {
-            for (key, value) in expanded(pairs, expander)? {
+            for (key, value) in expanded(pairs, expander, config)? {
                 config.set_env(&key, &value);
             }
         }
-        Kind::Label(pairs) => config.labels.extend(expanded(pairs, expander)?),
+        Kind::Label(pairs) => {
+            let labels = expanded(pairs, expander, config)?;
+            config.labels.extend(labels);
+        }
         Kind::Expose(words) => {
             // A variable may have several.
             for port in expander.all(words)?.iter().flat_map(|word| word.split_whitespace()) {
@@ -34,16 +38,32 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
                 if path.trim().is_empty() {
                     return Err("VOLUME specified can not be an empty string".to_owned());
                 }
+                check_size(size(config) + path.len())?;
                 config.volumes.insert(path, Unit {});
             }
         }
-        Kind::Workdir(text) => set_working_dir(config, &expander.word(text)?),
+        Kind::Workdir(text) => {
+            let path = expander.word(text)?;
+            check_size(size(config) + path.len())?;
+            set_working_dir(config, &path);
+        }
         Kind::From { .. } | Kind::Arg(_) | Kind::Run(_) | Kind::Copy(_) | Kind::Maintainer(_) => {}
     }
     Ok(())
 }
 
-fn expanded(pairs: &[(String, String)], expander: &Expander<'_>) -> Result<Vec<(String, String)>, Reason> {
+/// Bytes of what instructions add to, line by line.
+fn size(config: &RunConfig) -> usize {
+    let labels = config.labels.iter().flat_map(|(key, value)| [key, value]);
+    config.env.iter().chain(labels).chain(config.volumes.keys()).chain([&config.working_dir]).map(String::len).sum()
+}
+
+/// Names and values, if `config` has room for them.
+fn expanded(
+    pairs: &[(String, String)],
+    expander: &Expander<'_>,
+    config: &RunConfig,
+) -> Result<Vec<(String, String)>, Reason> {
     let pair = |(key, value): &(String, String)| {
         let key = expander.word(key)?;
         if key.is_empty() {
@@ -51,7 +71,9 @@ fn expanded(pairs: &[(String, String)], expander: &Expander<'_>) -> Result<Vec<(
         }
         Ok((key, expander.word(value)?))
     };
-    pairs.iter().map(pair).collect()
+    let pairs: Vec<(String, String)> = pairs.iter().map(pair).collect::<Result<_, Reason>>()?;
+    check_size(size(config) + pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>())?;
+    Ok(pairs)
 }
 
 /// JSON form as it is, shell form behind the config's shell.

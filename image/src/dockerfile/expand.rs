@@ -1,10 +1,19 @@
 //! Quoting and variables: splitting an argument into words, and expanding `$name` with the operators of a shell.
 
+use std::cell::Cell;
+
 use super::Reason;
 use super::glob::ShellPattern;
 
 /// How deep the words of operators may nest.
 const DEPTH_LIMIT: usize = 8;
+/// Most bytes that variables may put into one instruction, and that those of a stage may hold: `ARG A=$A$A` doubles with each line.
+const VALUES_LIMIT: usize = 1 << 20;
+
+/// Refuses so many bytes of variables.
+pub(super) fn check_size(bytes: usize) -> Result<(), Reason> {
+    if bytes > VALUES_LIMIT { Err(format!("variables come to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
+}
 
 /// Where a word ends that begins `text`: at the first blank outside quotes.
 ///
@@ -57,10 +66,12 @@ pub(super) fn unquoted(word: &str, escape: char) -> String {
     out
 }
 
-/// Removes quotes and escapes and expands variables.
+/// Removes quotes and escapes and expands variables, for one instruction.
 pub struct Expander<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     escape: char,
+    /// Bytes that variables have given.
+    given: Cell<usize>,
 }
 
 /// Whether text between the braces of `${…}` names a variable that is set and, for `:` operators, not empty.
@@ -74,12 +85,12 @@ struct Braced<'a> {
 impl<'a> Expander<'a> {
     /// With these variables and this escape character.
     pub fn new(lookup: &'a dyn Fn(&str) -> Option<String>, escape: char) -> Expander<'a> {
-        Expander { lookup, escape }
+        Expander { lookup, escape, given: Cell::new(0) }
     }
 
     /// Of no variables at all.
     pub(super) fn nothing(escape: char) -> Expander<'static> {
-        Expander { lookup: &|_| None, escape }
+        Expander::new(&|_| None, escape)
     }
 
     /// One word, quotes removed. A variable that isn't set is empty.
@@ -150,6 +161,12 @@ impl<'a> Expander<'a> {
 
     /// The value of the variable whose name begins `text` (after the `$`), and what follows it.
     fn variable<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
+        let (value, rest) = self.value(text, depth)?;
+        self.given.set(self.given.get().saturating_add(value.len()));
+        check_size(self.given.get()).map(|()| (value, rest))
+    }
+
+    fn value<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
         if let Some(braced) = text.strip_prefix('{') {
             let end = self.closing_brace(braced).ok_or("a ${ is not closed")?;
             return Ok((self.braced(&braced[..end], depth)?, &braced[end + 1..]));

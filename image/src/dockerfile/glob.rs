@@ -107,6 +107,7 @@ impl ShellPattern {
                 continue;
             }
             out.push_str(with);
+            super::expand::check_size(out.len())?;
             at += count;
             if !all {
                 break;

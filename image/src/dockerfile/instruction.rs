@@ -329,7 +329,7 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
     }
     let mut words = match json_form(rest) {
         Some(words) => words,
-        None => rest.split_whitespace().map(str::to_owned).collect(),
+        None => lines::joined(rest.split_whitespace().map(str::to_owned).collect()),
     };
     words.retain(|word| !is_opening(word, &heredocs, escape));
     copy.destination = words.pop().unwrap_or_default();

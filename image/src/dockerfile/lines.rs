@@ -164,7 +164,23 @@ fn carries_heredocs(text: &str) -> bool {
 pub(super) fn openings(text: &str, escape: char) -> Vec<Heredoc> {
     // Quotes that don't close are the shell's to complain about.
     let Ok(words) = super::expand::split(text, escape) else { return Vec::new() };
-    words.iter().filter_map(|word| opening(word, escape)).collect()
+    joined(words).iter().filter_map(|word| opening(word, escape)).collect()
+}
+
+/// Makes one word of `<< NAME`, which opens a here-document as `<<NAME` does; but not of a shift, as in `$((1 << 2))`.
+pub(super) fn joined(words: Vec<String>) -> Vec<String> {
+    let is_bare = |word: &str| matches!(word.trim_start_matches(|c: char| c.is_ascii_digit()), "<<" | "<<-");
+    let (mut all, mut is_arithmetic) = (Vec::<String>::new(), false);
+    for word in words {
+        match all.last_mut().filter(|last| is_bare(last) && !is_arithmetic) {
+            Some(last) => last.push_str(&word),
+            None => {
+                is_arithmetic = (is_arithmetic || word.contains("((")) && !word.contains("))");
+                all.push(word);
+            }
+        }
+    }
+    all
 }
 
 fn opening(word: &str, escape: char) -> Option<Heredoc> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::expand::check_size;
 use super::{Arg, Expander, Reason};
 use crate::manifest::{Platform, RunConfig};
 
@@ -65,6 +66,9 @@ impl Scope {
                     global.value(&RunConfig::default(), &name).or_else(|| self.value(&RunConfig::default(), &name))
                 }
             };
+            let others =
+                self.values().filter(|(known, _)| *known != name).map(|(known, value)| known.len() + value.len());
+            check_size(others.sum::<usize>() + name.len() + value.as_ref().map_or(0, String::len))?;
             self.set(&name, value);
         }
         Ok(())

@@ -109,18 +109,20 @@ impl Registries {
         }
     }
 
-    async fn fetch_once(
+    pub(super) async fn fetch_once(
         &self,
-        (mut sources, mut ahead): (Vec<Arc<Repository>>, Vec<Arc<Repository>>),
+        (sources, mut ahead): (Vec<Arc<Repository>>, Vec<Arc<Repository>>),
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: &PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
-        // One whose disk lies is found out by the digests, and the next one begins; what is still coming nobody has verified at all.
-        let tries = if sources.is_empty() { 0 } else { sources.len() + ahead.len().min(1) };
-        for _ in 0..tries {
-            match self.pull_from(&sources, &ahead, store, unpacker, request, reporter).await {
+        // The digest of a layer that came in shares does not say whose were wrong: after all together each is asked alone.
+        let together = (sources.len() + ahead.len() > 1 && !sources.is_empty()).then_some((&sources[..], &ahead[..]));
+        for (sources, ahead) in
+            together.into_iter().chain(sources.chunks(1).map(|one| (one, &[][..]))).collect::<Vec<_>>()
+        {
+            match self.pull_from(sources, ahead, store, unpacker, request, reporter).await {
                 Ok(()) => {
                     tracing::info!(image = %request.reference, nodes = sources.len(), "an image has come from other nodes");
                     return Ok(());
@@ -130,9 +132,9 @@ impl Registries {
                     tracing::warn!(image = %request.reference, host, %error, "an image could not be had from other nodes");
                 }
             }
-            if ahead.is_empty() {
-                sources.rotate_left(1);
-            }
+        }
+        // What is still coming nobody has verified, and it may be what has failed.
+        if !sources.is_empty() {
             ahead.clear();
         }
         match self.pull_behind(&ahead, store, unpacker, request.clone(), reporter).await {

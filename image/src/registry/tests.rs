@@ -250,6 +250,24 @@ async fn a_large_layer_comes_from_several_nodes() {
     assert!(connections[1].load(Ordering::Relaxed) > 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_copy_of_a_large_layer_spoils_no_sound_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let all = Registries::new(Settings { patience: Duration::from_secs(20), ..settings() });
+    let name = "app:1".parse::<Reference>().unwrap();
+    let nodes = ["damaged", "sound"].map(|own| all.node(&way(&large(&dir.path().join(own))), &name).unwrap());
+    let blobs = std::fs::read_dir(dir.path().join("damaged/image/blobs/sha256")).unwrap().flatten();
+    let layer = blobs.max_by_key(|blob| blob.metadata().unwrap().len()).unwrap().path();
+    let flipped: Vec<u8> =
+        std::fs::read(&layer).unwrap().iter().map(|byte| if *byte == 7 { 8 } else { *byte }).collect();
+    std::fs::remove_file(&layer).and_then(|()| std::fs::write(&layer, flipped)).unwrap();
+    let to = Arc::new(Store::open(&dir.path().join("third")).unwrap());
+    let request =
+        PullRequest { reference: name, all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
+    all.fetch_once((nodes.into(), Vec::new()), &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
+    assert!(to.get("app:1").is_ok());
+}
+
 /// Passes bytes on and counts them; ends where `at` of them have come.
 async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, count: &AtomicU64, at: u64) {
     let mut buffer = vec![0; 1 << 16];

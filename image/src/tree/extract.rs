@@ -11,7 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::root::{resolve_at, stat_at};
 use super::{IdMap, Root};
-use crate::archive::{Decoder, Entry, Kind, Limits, TarReader};
+use crate::archive::{Counted, Decoder, Entry, Kind, Limits, Proportionate, TarReader};
 use crate::error::{Error, Result};
 use crate::snapshot::{c_string, components, remove_at};
 
@@ -79,11 +79,12 @@ pub struct Extracted {
 ///
 /// # Errors
 /// [`Error::NoSuchPath`] and [`Error::Rootfs`] if `at` is no directory, [`Error::InvalidArchive`],
-/// [`Error::InvalidEntry`], [`Error::Io`]. What was made until then stays.
+/// [`Error::InvalidEntry`], [`Error::LimitExceeded`] for a bomb, [`Error::Io`]. What was made until then stays.
 pub fn extract(source: impl Read, root: &Root, at: &[u8], options: ExtractOptions) -> Result<Extracted> {
     let mut work = Extraction::new(root, at, options)?;
+    let (source, taken) = Counted::new(source);
     let decoder = Decoder::detect(source).map_err(|error| Error::io("read", "the archive", error))?;
-    let mut tar = TarReader::new(decoder, Limits { entries: ENTRIES, bytes: u64::MAX });
+    let mut tar = TarReader::new(Proportionate::new(decoder, taken), Limits { entries: ENTRIES, bytes: u64::MAX });
     while let Some(entry) = tar.next_entry()? {
         let entry = work.renamed(entry);
         work.apply(&entry, &mut tar)?;

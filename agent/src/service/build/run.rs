@@ -289,7 +289,9 @@ fn argv(state: &State, run: &Run) -> Vec<String> {
         Command::Exec(args) => return args.clone(),
         Command::Shell(line) => line,
     };
-    let alone = run.heredocs.len() == 1 && line.split_whitespace().count() == 1;
+    let name = line.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<");
+    let alone = run.heredocs.len() == 1
+        && name.is_some_and(|name| name.trim_start_matches('-').split_whitespace().count() == 1);
     match run.heredocs.first().filter(|_| alone) {
         Some(own) if own.content.starts_with("#!") => vec![format!("{}/{}", super::mounts::SCRIPTS, own.name)],
         Some(own) => shell_form(&state.config.config, &own.content),

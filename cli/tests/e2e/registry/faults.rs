@@ -230,9 +230,9 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
     content.tag("1", &image);
     let layers = content.layers(&image);
     let gate = Gate::default();
-    let (held, second) = (gate.clone(), layers[1].clone());
+    let (held, first) = (gate.clone(), layers[0].clone());
     let server = Server::start(&node, move |request| {
-        if request.path.contains(&second) {
+        if request.path.contains(&first) {
             held.pass();
         }
         content.answer(request)
@@ -244,11 +244,11 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
     };
     let pulls = [pull(), pull(), pull()];
     node.wait_for("all of them have begun", || server.count("GET", "/manifests/1") == 3);
-    node.wait_for("a layer is waited for", || server.count("GET", &layers[1]) == 1);
-    let first = node.data_dir().join("image/blobs/sha256").join(layers[0].trim_start_matches("sha256:"));
-    node.wait_for("the first layer is here", || first.exists());
+    node.wait_for("a layer is waited for", || server.count("GET", &layers[0]) == 1);
+    let second = node.data_dir().join("image/blobs/sha256").join(layers[1].trim_start_matches("sha256:"));
+    node.wait_for("the second layer has not waited for the first", || second.exists());
     node.ok(&["image", "prune", "-af"]);
-    assert!(first.exists(), "a running pull needs it");
+    assert!(second.exists(), "a running pull needs it");
     gate.open();
     for pull in pulls {
         let output = pull.wait_with_output().unwrap();

@@ -100,3 +100,28 @@ proptest! {
         prop_assert_eq!(of("%%"), rest(cuts.first()));
     }
 }
+
+#[test]
+fn variables_do_not_grow_beyond_bounds() {
+    use super::super::{Dockerfile, Kind, Scope, apply};
+    let doubling = |word: &str| format!("{word} A=xxxxxxxx\n{}", format!("{word} A=$A$A\n").repeat(40));
+    let large = format!("ARG A=xxxxxxxx\n{}", "ARG A=$A$A\n".repeat(12));
+    let copies = |word: &str| (0..99).fold(large.clone(), |text, number| format!("{text}{word}{number}=$A\n"));
+    let replaced = "ARG A=xxxxxxxx\n".to_owned() + &"ARG A=${A//x/$A$A}\n".repeat(40);
+    let lines = ["ARG B", "ENV B", "LABEL B", "VOLUME /", "WORKDIR b"].map(copies);
+    for text in [doubling("ARG"), doubling("ENV"), replaced].iter().chain(&lines) {
+        let file = Dockerfile::parse(&format!("FROM a\n{text}")).unwrap();
+        let (mut scope, mut config) = (Scope::default(), crate::manifest::RunConfig::default());
+        let all = file.stages[0].instructions.iter().try_for_each(|instruction| match &instruction.kind {
+            Kind::Arg(args) => scope.declare(args, &Default::default(), &Scope::default(), &config, '\\'),
+            kind => {
+                let before = config.clone();
+                apply(&mut config, kind, &Expander::new(&|name| scope.value(&before, name), '\\'))
+            }
+        });
+        assert!(
+            all.as_ref().is_err_and(|reason| reason.contains("more than") || reason.contains("too")),
+            "{all:?}\n{text}"
+        );
+    }
+}

@@ -38,6 +38,18 @@ fn directives_end_where_a_comment_says_nothing() {
 }
 
 #[test]
+fn a_blank_may_stand_before_the_name_of_a_heredoc() {
+    let below = |line: &str| match only(line) {
+        Kind::Run(run) => run.heredocs.into_iter().map(|own| own.content).collect::<Vec<_>>(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(below("RUN cat << EOF > /f\ntext\nEOF"), ["text\n"]);
+    assert_eq!(below("RUN echo $(( 1 << 2 )) $((1 << 3)) && cat <<- 'X'\n\ttext\nX"), ["text\n"]);
+    let copy = copy("COPY << EOF /f\ntext\nEOF");
+    assert_eq!((copy.sources.len(), copy.heredocs.len(), copy.destination.as_str()), (0, 1, "/f"));
+}
+
+#[test]
 fn heredocs() {
     let file = parsed(
         "FROM a\nRUN <<EOF\necho $x\n  EOF\nEOF\nCOPY <<-\"a.txt\" <<b.txt /dir/\n\tline\n\ta.txt\n$v\nb.txt\nRUN cat <<X > /f\nX\nRUN echo '<<no'\n",
