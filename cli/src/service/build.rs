@@ -190,3 +190,6 @@ impl CreateArgs {
 fn is_update_given(common: &Common) -> bool {
     common.update != UpdateFlags::default() || common.rollback != RollbackFlags::default()
 }
+
+#[cfg(test)]
+mod tests;
