@@ -174,9 +174,14 @@ impl Host {
         self.dir.join("daemon.log")
     }
 
+    /// All that its daemons have logged.
+    pub fn logged(&self) -> String {
+        std::fs::read_to_string(self.log()).unwrap_or_default()
+    }
+
     /// Prints the end of the daemon's log.
     pub fn tell(&self) {
-        let text = std::fs::read_to_string(self.log()).unwrap_or_default();
+        let text = self.logged();
         let lines: Vec<&str> = text.lines().collect();
         eprintln!("--- {}\n{}", self.name(), lines[lines.len().saturating_sub(40)..].join("\n"));
     }
@@ -193,6 +198,8 @@ impl Host {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
+            // People at the prompt have use for it; tests would wait for it, seconds a host.
+            .env("ORCA_NO_DEMO_IMAGE", cfg!(test).to_string())
             .stdout(Stdio::null())
             .stderr(log)
             .process_group(0)

@@ -73,6 +73,9 @@ pub struct DaemonArgs {
     /// What the node has that services may ask for with --generic-resource: KIND=COUNT
     #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = generic)]
     node_generic_resource: Vec<(String, u64)>,
+    /// Do not put the image orca/demo, which is this program, into the node's store
+    #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
+    no_demo_image: bool,
     /// Where passwd, group, subuid and subgid are
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
@@ -163,6 +166,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         words.extend((args.log != LOG).then(|| format!("--log={}", args.log)));
         words.extend(args.metrics_addr.map(|address| format!("--metrics-addr={address}")));
         words.extend(args.addresses.words());
+        words.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
         if let Some(user) = &args.userns_remap {
             words.extend(["--userns-remap".into(), user.clone()]);
             words.extend(args.idmap_binds.then(|| "--idmap-binds".into()));
@@ -202,6 +206,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         metrics: args.metrics_addr,
         addresses: args.addresses,
         level: args.feature_level,
+        has_demo: !args.no_demo_image,
     };
     let ended = runtime.block_on(serve::serve(args.data_dir, args.run_dir, options))?;
     match ended {

@@ -56,6 +56,8 @@ pub struct Options {
     pub addresses: Said,
     /// What its manager knows of the log.
     pub level: u32,
+    /// Whether the node gets the image `orca/demo`.
+    pub has_demo: bool,
 }
 
 /// Another program that is to be this node's daemon, and the file that it gets the name of.
@@ -69,8 +71,20 @@ pub struct Successor {
 /// Runs a node until a signal, a reset or an upgrade ends it; the latter tells with what to go on. Containers, published ports and names
 /// go on without it.
 pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Result<Option<Successor>> {
-    let Options { logging, registries, runtimes, users, cdi, labels, generic, remote, metrics, addresses, level } =
-        options;
+    let Options {
+        logging,
+        registries,
+        runtimes,
+        users,
+        cdi,
+        labels,
+        generic,
+        remote,
+        metrics,
+        addresses,
+        level,
+        has_demo,
+    } = options;
     // Signals from here on end the daemon in order, also while it starts.
     let mut end = End::new()?;
     upgrade::reap()?;
@@ -105,12 +119,12 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let incoming = UnixListenerStream::new(listen(&manager_socket, Access::Root)?);
     let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, until(stopped.clone())));
 
-    let images = Arc::clone(agent.containers().images());
-    let of_image = program.clone();
-    let provided = tokio::task::spawn_blocking(move || demo_image::provide(&images, &of_image)).await;
-    // A full disk must not keep a node from running what it has.
-    if let Ok(Err(error)) = provided {
-        tracing::error!(%error, "the built-in image is missing");
+    if has_demo {
+        let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
+        // A full disk must not keep a node from running what it has.
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::provide(&images, &program)).await {
+            tracing::error!(%error, "the built-in image is missing");
+        }
     }
 
     let reset = Arc::new(Notify::new());

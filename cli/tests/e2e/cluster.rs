@@ -108,8 +108,20 @@ fn settings_hold(cluster: &Cluster) {
     let subnet = first.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "wide"]);
     assert!(subnet.starts_with("10.99.") && subnet.ends_with("/26\n"), "{subnet}");
     cluster.wait_for("the port for containers' packets is open", || first.run(&["ss", "-Hlnu"]).contains(":4999 "));
-    let one =
-        ["service", "create", "-q", "--name", "one", "--network", "none", "--stop-grace-period", "0s", "orca/demo"];
+    let one = [
+        "service",
+        "create",
+        "-q",
+        "--name",
+        "one",
+        "--network",
+        "none",
+        "--stop-grace-period",
+        "0s",
+        "busybox",
+        "sleep",
+        "600",
+    ];
     first.ok(&one);
     first.ok(&["service", "update", "-q", "--force", "one"]);
     cluster.wait_for("nothing is kept of the task before", || {
@@ -121,6 +133,7 @@ fn settings_hold(cluster: &Cluster) {
 #[test]
 fn who_has_not_the_right_token_stays_out() {
     let cluster = start(2);
+    with_busybox(&cluster);
     let (first, second) = (cluster.host(1), cluster.host(2));
     let address = first.address();
     let pool = ["--default-addr-pool", "10.99.0.0/16", "--default-addr-pool-mask-length", "26"];
@@ -159,7 +172,8 @@ fn who_has_not_the_right_token_stays_out() {
     let error = second.fails(&["swarm", "join", "--token", next.trim(), "10.77.0.1:999"]);
     assert!(error.contains("10.77.0.1:999"), "{error}");
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), "services:\n  a:\n    image: orca/demo\n    network_mode: none\n").unwrap();
+    let project = "services:\n  a: {image: busybox, command: sleep 600, stop_grace_period: 0s, network_mode: none}\n";
+    std::fs::write(file.path(), project).unwrap();
     second.ok(&["compose", "-p", "mine", "-f", file.path().to_str().unwrap(), "up", "-d"]);
     assert!(join(next.trim()).contains("which the cluster does not know: projects mine"));
     second.ok(&["swarm", "join", "--discard", "--token", next.trim(), &address]);
@@ -228,10 +242,11 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     // A leader that ends in order hands over: nobody waits for an election.
     let second = leader(&cluster, other).unwrap();
     let asked = if second == 1 { 2 } else { 1 };
+    let handed = |cluster: &Cluster| cluster.host(second).logged().matches("the lead is handed over").count();
+    let before = handed(&cluster);
     cluster.stop_daemon(second);
-    let begin = std::time::Instant::now();
+    assert_eq!(handed(&cluster), before + 1);
     cluster.host(asked).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
-    eprintln!("a write took {} ms after the leader had handed over", begin.elapsed().as_millis());
     cluster.start_daemon(second);
     cluster.wait_for("all are there again", || managers(&cluster, other) == 3);
     // One is demoted, and one that is cut off is not heard.

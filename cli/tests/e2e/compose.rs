@@ -31,7 +31,7 @@ fn visits(page: &str) -> u32 {
 
 #[test]
 fn an_application_comes_up_balances_and_keeps_its_data() {
-    let node = Node::start();
+    let node = Node::start_with_demo();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "--wait", "-f", file]);
@@ -88,7 +88,7 @@ fn an_application_comes_up_balances_and_keeps_its_data() {
 
 #[test]
 fn stop_start_restart_keep_the_containers() {
-    let node = Node::start();
+    let node = Node::start_with_demo();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "--wait", "-f", file]);

@@ -35,6 +35,14 @@ impl Node {
         node
     }
 
+    /// As [`start`](Self::start), with the image `orca/demo`.
+    pub fn start_with_demo() -> Self {
+        let mut node = Self::prepare(&[]);
+        node.add_env("ORCA_NO_DEMO_IMAGE", "false");
+        node.start_daemon();
+        node
+    }
+
     /// A host without a daemon.
     pub fn prepare(args: &[&str]) -> Self {
         let prefix = format!("orca-t{}-{}-", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
@@ -140,6 +148,8 @@ impl Node {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
+            // The program as it is built for tests takes seconds to become an image.
+            .env("ORCA_NO_DEMO_IMAGE", "true")
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -284,7 +294,7 @@ pub fn busybox(dir: &Path) -> PathBuf {
     let script = r#"
         set -e; root=$(mktemp -d); mkdir -p $root/bin $root/etc $root/tmp $root/root $root/var/data; chmod 1777 $root/tmp
         cp "$(command -v busybox)" $root/bin/busybox
-        for applet in $($root/bin/busybox --list); do [ $applet = busybox ] || ln -sf /bin/busybox $root/bin/$applet; done
+        chroot $root /bin/busybox --install -s /bin
         printf 'root:x:0:0:root:/root:/bin/sh\nuser:x:1000:1000::/tmp:/bin/sh\n' > $root/etc/passwd
         printf 'root:x:0:\nuser:x:1000:\nextra:x:2000:user\n' > $root/etc/group
         echo from-the-image > $root/var/data/seed; chown 1000:1000 $root/var/data

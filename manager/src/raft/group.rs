@@ -151,6 +151,7 @@ pub async fn hand_over(raft: &OpenRaft, to: &[u64]) -> bool {
         tracing::warn!(%error, "the lead could not be handed over");
         return false;
     }
+    tracing::info!(to = format!("{next:x}"), "the lead is handed over");
     let is_other = |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != own);
     let is_done = raft.wait(Some(HAND_OVER)).metrics(is_other, "another leader").await.is_ok();
     if !is_done {

@@ -9,7 +9,7 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t securityfs securityfs /sys/kernel/security
 apparmor_parser -K -r "$own/profile"
 ip link set lo up
-export ORCA_HOST=unix:///run/orca/orca.sock NO_COLOR=1
+export ORCA_HOST=unix:///run/orca/orca.sock NO_COLOR=1 ORCA_NO_DEMO_IMAGE=true
 orca() { "$own/orca" "$@" 2>&1; }
 run() { orca run --rm --network host "$@"; }
 

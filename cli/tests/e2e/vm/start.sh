@@ -5,7 +5,7 @@ mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t tmpfs tmpfs /r
 mount -t securityfs securityfs /sys/kernel/security
 mkdir -p /dev/pts /lib/modules && mount -t devpts devpts /dev/pts && mount --bind "$own/kernel/lib/modules" /lib/modules
 ip link set lo up
-export ORCA_HOST=unix:///run/orca/orca.sock NO_COLOR=1
+export ORCA_HOST=unix:///run/orca/orca.sock NO_COLOR=1 ORCA_NO_DEMO_IMAGE=true
 orca() { "$own/orca" "$@" 2>&1; }
 run() { orca run --rm --network host "$@"; }
 # Its output is in lines of its own.
