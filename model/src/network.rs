@@ -228,7 +228,7 @@ pub struct PortSpec {
     pub protocol: Protocol,
     /// On every node, or only where a task runs.
     pub mode: PublishMode,
-    /// Where Orca chooses from while `published` is not given; `None`: its own range.
+    /// Where Orca chooses from while `published` is not given; `None`: its own range. With both, `published` is what was chosen.
     pub choose_from: Option<PortRange>,
     /// What services look for it by (`_NAME._tcp.SERVICE`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -252,6 +252,11 @@ pub struct PortRange {
     pub first: u16,
     /// The last.
     pub last: u16,
+}
+
+impl PortRange {
+    /// For containers that ask for any port: Linux' usual range for that (`ip_local_port_range`).
+    pub const EPHEMERAL: Self = Self { first: 32_768, last: 60_999 };
 }
 
 /// A transport protocol.

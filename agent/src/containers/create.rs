@@ -121,8 +121,7 @@ impl Shared {
             record.attachments = self.executor.networks().addresses(&record, &state.entries.held_addresses(id))?;
             self.executor.networks().bind_ports(&record.network, &mut record.ports)?;
             check_families(&record)?;
-            let held = state.entries.values().flat_map(|entry| &entry.record.ports);
-            self.executor.networks().choose_ports(&mut record.ports, held)?;
+            self.choose_ports(&state, id, &mut record.ports)?;
             let volumes = self.executor.volumes();
             let (uses, made) = make_volumes(volumes, volumes_of(&record, run, volumes, &BTreeSet::new())?)?;
             record.volumes = uses;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::ContainerId;
+use model::{ContainerId, PortSpec};
 
 use super::create::{BUILD_LABEL, complete, doomed_volumes, policy};
-use super::state::Entry;
+use super::state::{Entry, State};
 use super::{ContainerEvent, Containers, Record, Shared, inherit};
 use crate::events::Kind;
 use crate::events::life::{self, Look};
@@ -17,6 +17,13 @@ use crate::{Error, Result, clock};
 
 /// The timer wakes at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
+
+/// How long a start waits for the ports of the run before.
+const PORTS_BACK: Duration = Duration::from_secs(5);
+
+fn has_chosen_ports(record: &Record) -> bool {
+    record.ports.iter().any(|port| port.choose_from.is_some())
+}
 
 impl Shared {
     /// One event for one container; what it leads to is begun when this returns.
@@ -166,7 +173,23 @@ impl Shared {
         self.executor.prepare(&record, image).await
     }
 
-    /// The record with addresses on the networks of now: one may have been removed and made anew since the last run.
+    /// Has those ports of a container that leave their number to the node be free ones.
+    pub(super) fn choose_ports(&self, state: &State, id: ContainerId, ports: &mut [PortSpec]) -> Result<()> {
+        let others = state.entries.values().filter(|entry| entry.record.id != id);
+        let of = |runs| others.clone().filter(move |it| it.has_addresses() == runs).flat_map(|it| &it.record.ports);
+        self.executor.networks().choose_ports(ports, of(true), of(false))
+    }
+
+    /// Waits until the run before has given its chosen ports back: they would be taken for somebody else's.
+    async fn await_own_ports(&self, id: ContainerId, generation: u64) {
+        if generation > 1 && self.state().entries.get(&id).is_some_and(|entry| has_chosen_ports(&entry.record)) {
+            drop(self.executor.networks().lock(id).lock().await);
+            self.executor.networks().tried(PORTS_BACK).await;
+        }
+    }
+
+    /// The record with addresses on the networks of now, and ports that are free now: a network may have been removed and made anew since the
+    /// last run, and a port taken.
     fn readdressed(&self, id: ContainerId) -> Option<Result<Record>> {
         let mut state = self.state();
         let held = state.entries.held_addresses(id);
@@ -175,7 +198,12 @@ impl Shared {
             Ok(attachments) => attachments,
             Err(error) => return Some(Err(error)),
         };
-        let record = entry.record.clone();
+        let mut record = entry.record.clone();
+        if has_chosen_ports(&record)
+            && let Err(error) = self.choose_ports(&state, id, &mut record.ports)
+        {
+            return Some(Err(error));
+        }
         if record.network.is_shared() {
             match state.partner(&record, self.executor.paths()) {
                 Ok(partner) => self.executor.networks().share(id, partner),
@@ -184,8 +212,8 @@ impl Shared {
         }
         let entry = state.entries.get_mut(&id)?;
         entry.addressed = entry.machine.generation();
-        if attachments != entry.record.attachments {
-            entry.record.attachments = attachments;
+        if attachments != entry.record.attachments || record.ports != entry.record.ports {
+            (entry.record.attachments, entry.record.ports) = (attachments, record.ports);
             self.db.save_container(&entry.record);
         }
         Some(Ok(entry.record.clone()))
@@ -195,6 +223,7 @@ impl Shared {
     async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
         self.await_contents(id).await;
         self.await_owners(id).await;
+        self.await_own_ports(id, generation).await;
         let addressed = match self.await_addresses(id).await {
             Ok(()) => self.readdressed(id),
             Err(error) => Some(Err(error)),

@@ -464,20 +464,26 @@ pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
             }
         }
         if active.ready && !active.attachments.is_empty() {
-            tables.askers.insert(*id, asker(inputs, active));
+            let asker = asker(inputs, tables, active);
+            tables.askers.insert(*id, asker);
         }
     }
 }
 
-fn asker(inputs: &Inputs<'_>, active: &Active) -> Asker {
+fn asker(inputs: &Inputs<'_>, tables: &Tables, active: &Active) -> Asker {
     let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
     let links = active.attachments.iter().flat_map(|on| &on.links);
     let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
+    // Questions are a way out: who has none asks only servers that are on its networks.
+    let has_way_out = networks.iter().any(|network| !inputs.is_internal(*network));
+    let is_beside = |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.holds(address));
+    let servers = active.dns.iter().filter(|address| has_way_out || is_beside(**address));
+    let servers: Vec<_> = servers.map(|address| SocketAddr::new(*address, 53)).collect();
     Asker {
         netns: active.netns.clone(),
-        forward: networks.iter().any(|network| !inputs.is_internal(*network)),
+        forward: has_way_out || !servers.is_empty(),
         links: links.collect(),
-        servers: active.dns.iter().map(|address| SocketAddr::new(*address, 53)).collect(),
+        servers,
         networks,
     }
 }

@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use model::{PortSpec, Protocol, addresses_clash};
+use model::{PortRange, PortSpec, Protocol, addresses_clash};
 
 use super::plan::{ports_clash, service_ports};
 use super::{Networks, allocated};
 use crate::{Error, Result};
-
-/// Ports for those that ask for any: Linux' usual range for that (ip_local_port_range).
-const FREE_PORTS: std::ops::RangeInclusive<u16> = 32_768..=60_999;
 
 impl Networks {
     /// The ports that each service has on this node, by its name.
@@ -23,33 +20,60 @@ impl Networks {
         all
     }
 
-    /// Chooses a port for each that names none; `held` are the other containers'.
+    /// Chooses a number for each port that has none, and another one for each that was chosen and is somebody else's by now. `used` are
+    /// those of containers that run; `kept` those of the others, which are given away last.
     ///
     /// # Errors
     /// [`Error::NoFreePort`], and [`Error::PortAllocated`] where two are one port of the host.
     pub fn choose_ports<'a>(
         &self,
         ports: &mut [PortSpec],
-        held: impl Iterator<Item = &'a PortSpec> + Clone,
+        used: impl Iterator<Item = &'a PortSpec> + Clone,
+        kept: impl Iterator<Item = &'a PortSpec> + Clone,
     ) -> Result<()> {
-        let mut taken: Vec<PortSpec> = self.of_services().into_values().flatten().collect();
-        taken.extend(ports.iter().filter(|port| port.published.is_some()).cloned());
-        for port in ports.iter_mut().filter(|port| port.published.is_none()) {
-            let mut is_taken = vec![false; 1 << u16::BITS];
-            for number in numbers_in_the_way(port, held.clone()).chain(numbers_in_the_way(port, taken.iter())) {
-                is_taken[usize::from(number)] = true;
+        let of_services: Vec<PortSpec> = self.of_services().into_values().flatten().collect();
+        for at in 0..ports.len() {
+            let port = &ports[at];
+            if port.published.is_some() && port.choose_from.is_none() {
+                continue;
             }
-            let candidate = |number| PortSpec { published: Some(number), ..port.clone() };
-            let free = |number: &u16| !is_taken[usize::from(*number)] && can_bind(&candidate(*number));
-            let range = port.choose_from.map_or(FREE_PORTS, |range| range.first..=range.last);
-            let (first, last) = (*range.start(), *range.end());
-            let (target, protocol) = (port.target, port.protocol);
-            let number = range.into_iter().find(free).ok_or(Error::NoFreePort { first, last, target, protocol })?;
-            port.published = Some(number);
-            taken.push(port.clone());
+            let own = ports[..at].iter().chain(&ports[at + 1..]).chain(&of_services);
+            let mut numbers = vec![Number::Free; 1 << u16::BITS];
+            numbers_in_the_way(port, kept.clone()).for_each(|number| numbers[usize::from(number)] = Number::Kept);
+            for number in numbers_in_the_way(port, used.clone()).chain(numbers_in_the_way(port, own)) {
+                numbers[usize::from(number)] = Number::Used;
+            }
+            let range = port.choose_from.unwrap_or(PortRange::EPHEMERAL);
+            let (PortRange { first, last }, target, protocol) = (range, port.target, port.protocol);
+            let is_free = |number| can_bind(&PortSpec { published: Some(number), ..port.clone() });
+            let number = choose(range, port.published, |number| numbers[usize::from(number)], is_free);
+            ports[at].published = Some(number.ok_or(Error::NoFreePort { first, last, target, protocol })?);
+            ports[at].choose_from = Some(range);
         }
         check_own(ports)
     }
+}
+
+/// What containers and services make of a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Number {
+    Free,
+    /// One that rests has had it.
+    Kept,
+    Used,
+}
+
+/// The number of before unless it is used, else the lowest free one, else the lowest that is only kept; of those that the host has free.
+fn choose(
+    range: PortRange,
+    before: Option<u16>,
+    of: impl Fn(u16) -> Number,
+    is_free: impl Fn(u16) -> bool,
+) -> Option<u16> {
+    let of = &of;
+    let all = |wanted| (range.first..=range.last).filter(move |number| of(*number) == wanted);
+    let before = before.filter(|number| of(*number) != Number::Used);
+    before.into_iter().chain(all(Number::Free)).chain(all(Number::Kept)).find(|number| is_free(*number))
 }
 
 /// The numbers that a port cannot have beside these others.
@@ -119,5 +143,23 @@ mod tests {
             let error = check_own(&twice).unwrap_err().to_string();
             assert!(error.ends_with("port is already allocated to port 80 of the same container"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_number_stays_while_it_is_free_and_those_of_resting_containers_go_last() {
+        let of = |before, used: &[u16], kept: &[u16]| {
+            let of = |number| match (used.contains(&number), kept.contains(&number)) {
+                (true, _) => Number::Used,
+                (_, true) => Number::Kept,
+                _ => Number::Free,
+            };
+            choose(PortRange { first: 1, last: 4 }, before, of, |number| number != 4)
+        };
+        assert_eq!(
+            (of(Some(3), &[], &[3]), of(Some(3), &[3], &[]), of(Some(4), &[], &[])),
+            (Some(3), Some(1), Some(1))
+        );
+        assert_eq!((of(None, &[1], &[2]), of(None, &[1], &[2, 3, 9])), (Some(3), Some(2)));
+        assert_eq!(of(None, &[1, 2, 3], &[4, 9]), None);
     }
 }

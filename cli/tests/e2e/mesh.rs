@@ -490,3 +490,35 @@ fn services_reach_each_other_across_nodes() {
     let conflicts = ["events", "--since", "1", "--until", "0s", "--filter", "event=conflict"];
     cluster.wait_for("so does its own daemon", || cluster.host(to).ok(&conflicts).contains("as this one does"));
 }
+
+#[test]
+fn a_service_is_asked_on_the_same_node_first_or_by_the_addresses_of_its_tasks() {
+    let cluster = start(2);
+    let service = |name: &str, how: &str| {
+        format!(
+            "  {name}: {{image: busybox, command: [sh, -c, {ANSWER:?}], stop_grace_period: 0s, deploy: {{mode: global, {how}}}}}\n"
+        )
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let services = service("near", "x-orca-prefer: local") + &service("round", "endpoint_mode: dnsrr");
+    std::fs::write(file.path(), format!("services:\n{services}")).unwrap();
+    cluster.host(1).ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
+    let of = |host: &Host, service| container_on(host, service).unwrap();
+    let mut tasks: Vec<String> = cluster.hosts.iter().map(|host| address(host, &of(host, "round"))).collect();
+    tasks.sort();
+    for host in &cluster.hosts {
+        let asker = of(host, "round");
+        let found =
+            |name: &str| within(host, &asker, &format!("nslookup -type=a {name} | sed -n 's/^Address: //p' | sort"));
+        cluster.wait_for("all tasks are known", || {
+            found("round") == tasks.join("\n") && found("tasks.near").lines().count() == 2
+        });
+        for task in &tasks {
+            cluster.wait_for("each answers", || answers(host, &asker, task, 1).iter().any(|(who, _)| !who.is_empty()));
+        }
+        let own = within(host, &of(host, "near"), "hostname");
+        cluster.wait_for("its own answers", || answers(host, &asker, "near", 1).iter().any(|(who, _)| *who == own));
+        let heard = answers(host, &asker, "near", 20);
+        assert!(heard.len() == 20 && heard.iter().all(|(who, _)| *who == own), "{heard:?} instead of {own}");
+    }
+}

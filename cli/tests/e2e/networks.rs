@@ -32,7 +32,7 @@ fn get(address: &str) -> String {
 
 #[test]
 fn names_isolation_and_ports() {
-    let node = Node::start().with_busybox();
+    let node = Node::start_with_demo().with_busybox();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
@@ -65,7 +65,12 @@ fn name_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
     if !address.is_loopback() {
         node.in_host(&["ip", "address", "add", &address.to_string(), "dev", "lo"]);
     }
-    let socket = net::netlink::netns::within(&node.host(), || Ok(UdpSocket::bind((address, 53)).unwrap())).unwrap();
+    answer_in(&node.host(), address, answer);
+}
+
+/// The same in any network namespace that has the address.
+fn answer_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
+    let socket = net::netlink::netns::within(netns, || Ok(UdpSocket::bind((address, 53)).unwrap())).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     std::thread::spawn(move || {
         let mut message = [0; 512];
@@ -101,6 +106,18 @@ fn name_servers_and_further_hosts_are_as_given() {
             assert!(told.contains(expected), "{run:?}: no {expected:?} in\n{told}");
         }
     }
+    // On an internal network one that is on it is asked, and no other.
+    node.ok(&["network", "create", "--internal", "--subnet", "10.88.0.0/24", "closed"]);
+    node.ok(&["run", "-d", "--name", "dns", "--network", "closed", "--ip", "10.88.0.53", "busybox", "sleep", "600"]);
+    let netns = format!("/proc/{}/ns/net", node.ok(&["inspect", "-f", "{{.State.Pid}}", "dns"]).trim());
+    answer_in(netns.as_ref(), IpAddr::from([10, 88, 0, 53]), [203, 0, 113, 3]);
+    let inside = |servers: &[&str]| {
+        let told =
+            node.orca(&[&["run", "--rm", "--network", "closed"], servers, &["busybox", "sh", "-c", ask]].concat());
+        String::from_utf8_lossy(&told.stdout).into_owned()
+    };
+    assert!(inside(&["--dns", "192.0.2.53"]).contains("NXDOMAIN"));
+    assert!(inside(&["--dns", "192.0.2.53", "--dns", "10.88.0.53"]).contains("203.0.113.3"));
     // Without --dns the host's are asked. The file is the machine's, but in the node's namespace its addresses are the test's.
     let servers = net::dns::parse_resolv_conf(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
     if let Some(server) = servers.iter().find(|server| server.is_ipv4()) {
@@ -161,6 +178,20 @@ fn a_port_is_chosen_from_a_range() {
     }
     let error = node.fails(125, &["run", "-d", "-p", "8100-8101:80", "busybox", "true"]);
     assert!(error.contains("no free port in 8100-8101"), "{error}");
+    // A container that rests gives its number away, and has the same or another one when it starts.
+    let published = |name: &str| node.ok(&["port", name, "80"]).lines().next().unwrap().to_owned();
+    node.ok(&["restart", "-t", "0", "two"]);
+    assert_eq!(published("two"), "0.0.0.0:8101");
+    node.ok(&["stop", "-t", "0", "one"]);
+    node.wait_for("it is free", || {
+        node.orca(&["run", "-d", "--name", "three", "-p", "8100-8101:80", "busybox", "sleep", "600"]).status.success()
+    });
+    assert_eq!(published("three"), "0.0.0.0:8100");
+    assert!(node.fails(1, &["start", "one"]).contains("no free port in 8100-8101"));
+    node.ok(&["stop", "-t", "0", "two"]);
+    node.wait_for("it has another", || node.orca(&["start", "one"]).status.success());
+    assert_eq!(published("one"), "0.0.0.0:8101");
+    node.wait_for("it answers there", || node.get("http://127.0.0.1:8101/passwd").is_some());
 
     // Two ranges go port by port.
     let script = "httpd -p 80 -h /etc && exec httpd -f -p 81 -h /var/data";
@@ -185,4 +216,16 @@ fn ports_that_an_image_exposes_are_published_on_free_ones() {
     assert!(of("53/udp") >= 32_768);
     let url = format!("http://127.0.0.1:{}/passwd", of("80/tcp"));
     node.wait_for("it answers", || node.get(&url).is_some());
+    // A program of the host takes the number while the container rests.
+    node.ok(&["stop", "-t", "0", "web"]);
+    let mut holder = None;
+    node.wait_for("it is free", || {
+        holder = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind(("0.0.0.0", of("80/tcp"))).ok()))
+            .unwrap();
+        holder.is_some()
+    });
+    node.ok(&["start", "web"]);
+    assert!(!node.ok(&["port", "web", "80"]).contains(&format!(":{}\n", of("80/tcp"))));
+    let asked = "{{(index (index .HostConfig.PortBindings \"80/tcp\") 0).HostPort}}";
+    assert_eq!(node.ok(&["inspect", "-f", asked, "web"]), "\n");
 }

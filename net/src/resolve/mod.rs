@@ -106,7 +106,7 @@ pub struct Asker {
     pub netns: PathBuf,
     /// The networks whose names it knows, the most important first.
     pub networks: Vec<NetworkId>,
-    /// Whether other names are forwarded; false on internal networks alone.
+    /// Whether other names are forwarded; on internal networks alone only to servers that are on them.
     pub forward: bool,
     /// Where to; empty: to the host's own servers.
     pub servers: Vec<SocketAddr>,
@@ -253,7 +253,8 @@ impl Zone {
         name.strip_suffix(&canonical(&self.network))?.strip_suffix('.')
     }
 
-    fn holds(&self, address: IpAddr) -> bool {
+    /// Whether an address is of its subnets.
+    pub fn holds(&self, address: IpAddr) -> bool {
         self.subnet.contains(address) || self.subnet6.is_some_and(|subnet| subnet.contains(address))
     }
 
@@ -285,7 +286,8 @@ fn canonical(name: &str) -> String {
 /// spread.
 ///
 /// A name known on several of the asker's networks means its addresses on the first of them where it has any of the kind. A single label that is not
-/// known is forwarded as Docker does, since the host's servers may know it; `tasks.` names never leave.
+/// known is forwarded as Docker does, since the host's servers may know it; `tasks.SERVICE[.NETWORK]` never leaves, as
+/// `tasks.example.com` does.
 pub fn lookup(tables: &Tables, asker: ContainerId, name: &str, kind: Kind, rotation: usize) -> Outcome {
     let Some(asker) = tables.askers.get(&asker) else { return Outcome::Refused };
     let name = canonical(name);
@@ -322,7 +324,8 @@ pub fn lookup(tables: &Tables, asker: ContainerId, name: &str, kind: Kind, rotat
             return Outcome::Addresses(rotated(first.unwrap_or_default(), rotation));
         }
     }
-    if asker.forward && !name.starts_with("tasks.") { Outcome::Forward } else { Outcome::NxDomain }
+    let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
+    if asker.forward && !name.strip_prefix("tasks.").is_some_and(is_own) { Outcome::Forward } else { Outcome::NxDomain }
 }
 
 fn rotated<T>(mut list: Vec<T>, rotation: usize) -> Vec<T> {

@@ -120,6 +120,8 @@ fn internal_containers_are_not_forwarded() {
     assert_eq!(ask(1, "example.com", Kind::A), Outcome::Forward);
     assert_eq!(ask(1, "unknown", Kind::A), Outcome::Forward);
     assert_eq!(ask(1, "tasks.unknown", Kind::A), Outcome::NxDomain);
+    assert_eq!(ask(1, "tasks.unknown.app_front", Kind::A), Outcome::NxDomain);
+    assert_eq!(ask(1, "tasks.example.com", Kind::A), Outcome::Forward);
 }
 
 #[test]

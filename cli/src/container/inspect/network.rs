@@ -159,9 +159,10 @@ fn published(container: &Container, port: &PortSpec) -> Vec<Json> {
 
 /// Where ports are to be published as it was asked for: no address where none was named.
 pub fn asked_bindings(container: &Container) -> Map<String, Json> {
-    let mut bindings: Map<String, Json> = Map::new();
+    let (mut bindings, any) = (Map::new(), model::PortRange::EPHEMERAL);
     for port in &container.ports {
         let number = match (&port.choose_from, port.published) {
+            (Some(range), _) if (range.first, range.last) == (any.first.into(), any.last.into()) => String::new(),
             (Some(range), _) => format!("{}-{}", range.first, range.last),
             (None, published) => published.map(|port| port.to_string()).unwrap_or_default(),
         };
