@@ -14,17 +14,15 @@ TEST_PACKAGES := apache2-utils apparmor bind9-dnsutils binutils buildah busybox-
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 14
 
-# At a fixed address, as Go builds docker and containerd: a shim then has no relocations, which would be pages of its own.
 # Where Rust's linker is lld, functions that came out the same in machine code are kept once (a sixteenth of the file), and tables for
 # unwinding, which the standard library brings whatever a panic does, are left out (a tenth).
-FIXED := --config 'target."cfg(target_os = \"linux\")".rustflags=["-Crelocation-model=static"]'
 # A variable of its own: its commas would end the arguments of a function.
 FOLDED := --config 'target."cfg(target_arch = \"x86_64\")".rustflags=["-Clink-arg=-Wl,--icf=all,--no-eh-frame-hdr,-Tscripts/no-unwinding.ld"]'
-FIXED += $(if $(filter x86_64-%,$(notdir $(TARGET))),$(FOLDED))
+LINKED := $(if $(filter x86_64-%,$(notdir $(TARGET))),$(FOLDED))
 
 build: ## Build the release binary
 	@scripts/need $(BUILD_PACKAGES)
-	cargo build --release --locked -p orca $(FIXED)
+	cargo build --release --locked -p orca $(LINKED)
 
 demo: build ## Start the daemon and the example application, and say what to try next
 	@scripts/demo $(ORCA)
