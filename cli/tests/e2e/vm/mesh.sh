@@ -28,10 +28,8 @@ services:
     ports: ['8080:80', '5060:5060/sctp']
     deploy: {mode: global}
 S
+section deployed
 orca stack deploy -c "$vm/stack.yml" shop
-section devices
-ip -o -d link show type wireguard | grep -c mesh
-two ip -o -d link show type tun | grep -c mesh
 # Each node asks the container of the other, and each of the two at both published ports: half of the answers cross.
 ask() { curl -sm 5 "http://$1/passwd" | head -n 1; }
 until_heard() { tries=0; until [ -n "$("$@")" ] || [ $tries = 20 ]; do tries=$((tries + 1)); sleep 0.2; done; }
@@ -45,6 +43,10 @@ for address in $(there); do
   until_heard from_within "$address"
   from_within "$address"
 done
+# By what those have crossed.
+section devices
+ip -o -d link show type wireguard | grep -c mesh
+two ip -o -d link show type tun | grep -c mesh
 # Whatever somebody does to the kernel's peer or device is undone with the next change of anything, or soon.
 section mended
 device() { ip -o link show type wireguard | sed 's/^[0-9]*: \([^:]*\):.*/\1/'; }
