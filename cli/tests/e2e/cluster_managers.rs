@@ -143,10 +143,11 @@ fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
     let led = leader(&cluster, 1).unwrap();
     let left = cluster.host(led).orca(&["swarm", "leave", "--force"]);
     assert!(left.status.success() && left.stderr.is_empty(), "{left:?}");
-    let mut expected = [format!("host{led} Down Active"), format!("host{} Ready Active Leader", 3 - led)];
-    expected.sort();
-    assert_eq!(node_ls(cluster.host(3 - led)), expected);
-    write(cluster.host(3 - led), "alone");
+    let other = cluster.host(3 - led);
+    assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
+    write(other, "alone");
+    // Its agent may have been heard a last time while it left.
+    cluster.wait_for("it is down", || node_ls(other).contains(&format!("host{led} Down Active")));
 }
 
 /// What a host shows to others.
