@@ -171,6 +171,8 @@ impl Network {
     /// invalid plan is refused whole; what then fails by itself is listed and does not hold up the rest.
     pub fn apply(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
+        // Before anything is made: what others did to it until the first glance would wait for an audit.
+        drop(self.watch());
         netlink::enable_forwarding(Family::V4)?;
         let before = netlink::exchanged();
         let mut report = Report::default();

@@ -29,6 +29,16 @@ fn meddle(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec
 }
 
 #[test]
+fn what_is_removed_before_the_first_glance_is_noticed() {
+    let mut t = Topology::new();
+    let plan = plan(&mut t);
+    let network = Network::new(key());
+    t.on_host(|| network.apply(&plan).unwrap());
+    t.ip("host", "route delete 10.1.0.5");
+    assert!(t.on_host(|| network.may_have_drifted()));
+}
+
+#[test]
 fn what_is_removed_by_hand_is_named_and_comes_back() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);

@@ -527,7 +527,8 @@ fn one_more_container_costs_the_same_however_many_there_are() {
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
     assert!(!report.table_replaced && report.exchanged < costs[0], "{report:?}");
-    // An audit that finds everything in its place changes nothing.
+    // That is news, as whatever goes. An audit that finds everything in its place changes nothing.
+    t.on_host(|| network.may_have_drifted());
     let audits = t.on_host(|| [(); 2].map(|()| network.audit(&plan).unwrap()));
     assert!(audits.iter().all(|report| report.drift.is_empty() && !report.table_replaced && report.attached == 0));
     assert!(!t.on_host(|| network.may_have_drifted()));

@@ -1,7 +1,7 @@
 //! The kernel compared with what this node has left there, and put right.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{MutexGuard, PoisonError};
 
 use super::{Network, Report, has_six};
 use crate::plan::{AttachmentPlan, Difference, Family, NetworkPlan, NodePlan, Observed, Part, drift};
@@ -15,12 +15,17 @@ impl Network {
             Some(loaded) => loaded.generation,
             None => return false,
         };
+        let has_news = self.watch().as_ref().is_some_and(netlink::Watch::has_news);
+        has_news || known.is_none() || nft::generation().ok() != known
+    }
+
+    /// What listens for changes; it begins to with the first call, where it can.
+    pub(super) fn watch(&self) -> MutexGuard<'_, Option<netlink::Watch>> {
         let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
         if watch.is_none() {
             *watch = netlink::Watch::open(&self.node_key).ok();
         }
-        let has_news = watch.as_ref().is_some_and(netlink::Watch::has_news);
-        has_news || known.is_none() || nft::generation().ok() != known
+        watch
     }
 
     /// What others have changed of what this node has in the kernel, as far as this plan still wants it. Changes nothing there.
