@@ -165,7 +165,7 @@ impl<R: Read> Read for HashingReader<R> {
 }
 
 /// Bytes that are read at once of what nobody looks at but on the way.
-const PIECE: usize = 256 << 10;
+pub(crate) const PIECE: usize = 256 << 10;
 
 /// Reads all that there is, for those whom it passes.
 pub(crate) fn drain(mut source: impl Read) -> io::Result<()> {

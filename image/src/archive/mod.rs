@@ -1,6 +1,7 @@
 //! Reading archives that may be hostile: compression found by its magic, tar entries with bounds on everything. And
 //! writing them.
 
+mod ahead;
 mod compression;
 mod entry;
 mod foreign;
@@ -15,6 +16,7 @@ use std::io::{self, Read};
 
 use tar::{EntryType, Header};
 
+pub(crate) use ahead::read_ahead;
 pub(crate) use compression::{Compression, Decoder};
 pub(crate) use entry::{Entry, Kind};
 pub(crate) use foreign::familiar;

@@ -34,11 +34,6 @@ impl<R: Read> TarReader<R> {
         self.entries
     }
 
-    /// Bytes of file content announced so far.
-    pub(crate) fn content_bytes(&self) -> u64 {
-        self.taken
-    }
-
     pub(crate) fn into_inner(self) -> R {
         self.inner
     }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::rc::Rc;
 
-use super::{BlobWriter, ContentStore, StagedBlob};
+use super::{ContentStore, StagedBlob};
 use crate::archive::{Compression, Counted, Decoder, Limited, Proportionate};
 use crate::digest::{Digest, HashingReader, drain};
 use crate::error::{Error, Result};
@@ -40,12 +40,7 @@ type Diff = Result<(Digest, u64), String>;
 /// # Errors
 /// [`Error::LimitExceeded`], [`Error::Io`]. That the content doesn't uncompress is no error here: not all blobs are layers.
 pub(crate) fn ingest(store: &ContentStore, source: impl Read, limit: u64) -> Result<Ingested> {
-    ingest_into(store.writer()?, source, limit)
-}
-
-/// The same with a writer that has nothing yet.
-pub(crate) fn ingest_into(writer: BlobWriter, source: impl Read, limit: u64) -> Result<Ingested> {
-    let (writer, compression, diff) = pass(source, writer, limit)?;
+    let (writer, compression, diff) = pass(source, store.writer()?, limit)?;
     let blob = writer.finish()?;
     let diff = diff.unwrap_or(Ok((blob.digest, blob.size)));
     Ok(Ingested { blob, compression, diff })

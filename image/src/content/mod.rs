@@ -12,18 +12,18 @@ mod room;
 mod tests;
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub(crate) use ingest::{Ingested, ingest, ingest_into, measure};
+pub(crate) use ingest::{Ingested, ingest, measure};
 pub(crate) use reader::VerifiedReader;
 pub(crate) use room::Room;
 
 use self::behind::Behind;
 use self::coming::{Arrivals, Coming};
-use crate::digest::{Digest, Hasher};
+use crate::digest::{Digest, Hasher, PIECE};
 use crate::error::{Error, Result};
 
 /// Blobs on disk. Safe for concurrent use: each write has a staging file of its own.
@@ -115,10 +115,21 @@ impl ContentStore {
     /// # Errors
     /// [`Error::DigestMismatch`] naming both digests, [`Error::SizeMismatch`], [`Error::Io`]; nothing is stored then.
     pub fn put_expected(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
-        let mut writer = self.writer()?;
+        self.fill(self.writer()?, source, expected, size)
+    }
+
+    /// The same, and others can have what is here of it while it is [`coming`](Self::coming).
+    ///
+    /// # Errors
+    /// As [`put_expected`](Self::put_expected).
+    pub(crate) fn put_coming(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
+        self.fill(self.writer_of(expected, size)?, source, expected, size)
+    }
+
+    fn fill(&self, mut writer: BlobWriter, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
         // One byte more than expected is enough to know that there is too much.
-        io::copy(&mut source.take(size.saturating_add(1)), &mut writer)
-            .map_err(|error| Error::io("store", expected, error))?;
+        let mut source = BufReader::with_capacity(PIECE, source.take(size.saturating_add(1)));
+        io::copy(&mut source, &mut writer).map_err(|error| Error::io("store", expected, error))?;
         let blob = writer.finish()?;
         verify(&format!("blob {expected}"), expected, size, &blob.digest, blob.size)?;
         self.publish(blob)

@@ -118,10 +118,12 @@ impl Registries {
         reporter: &Reporter,
     ) -> Result<()> {
         // The digest of a layer that came in shares does not say whose were wrong: after all together each is asked alone.
-        let together = (sources.len() + ahead.len() > 1 && !sources.is_empty()).then_some((&sources[..], &ahead[..]));
-        for (sources, ahead) in
-            together.into_iter().chain(sources.chunks(1).map(|one| (one, &[][..]))).collect::<Vec<_>>()
-        {
+        let mut tries = Vec::new();
+        if !sources.is_empty() && sources.len() + ahead.len() > 1 {
+            tries.push((&sources[..], &ahead[..]));
+        }
+        tries.extend(sources.chunks(1).map(|one| (one, &[][..])));
+        for (sources, ahead) in tries {
             match self.pull_from(sources, ahead, store, unpacker, request, reporter).await {
                 Ok(()) => {
                     tracing::info!(image = %request.reference, nodes = sources.len(), "an image has come from other nodes");
@@ -138,10 +140,7 @@ impl Registries {
             ahead.clear();
         }
         match self.pull_behind(&ahead, store, unpacker, request.clone(), reporter).await {
-            // What is not the layer may also uncompress to more than one may.
-            Err(Error::Image(crate::Error::DigestMismatch { .. } | crate::Error::LimitExceeded { .. }))
-                if !ahead.is_empty() =>
-            {
+            Err(Error::Image(crate::Error::DigestMismatch { .. })) if !ahead.is_empty() => {
                 self.pull(store, unpacker, request.clone(), reporter).await
             }
             done => done,

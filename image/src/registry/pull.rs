@@ -1,6 +1,8 @@
-//! Pulling an image: its manifest for one platform, its layers in parallel, and only when all is here, its name.
+//! Pulling an image: its manifest for one platform, its layers in parallel, each unpacked as soon as those below are, and only when all
+//! is here, its name.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, mpsc};
 
 use futures::stream::{FuturesOrdered, TryStreamExt};
 
@@ -13,7 +15,7 @@ use crate::digest::{Digest, chain_ids};
 use crate::manifest::{Descriptor, Platform};
 use crate::reference::Reference;
 use crate::snapshot::Unpacker;
-use crate::store::{Image, LayerFacts, Pulled, Store};
+use crate::store::{Image, Pulled, Store};
 
 /// What to pull.
 #[derive(Clone, Debug)]
@@ -150,44 +152,61 @@ impl Pull<'_> {
         Ok(())
     }
 
-    /// Brings the layers that aren't here; returns the uncompressed bytes of each.
+    /// Brings and unpacks the layers that aren't here; returns the uncompressed bytes of each.
     async fn layers(&self, image: &Image) -> Result<Vec<u64>> {
-        if let Some(sizes) = self.store.sizes_of(&image.id) {
-            for layer in &image.manifest.layers {
+        let (store, unpacker, layers) = (Arc::clone(self.store), self.unpacker.clone(), &image.manifest.layers);
+        if let Some(sizes) = store.sizes_of(&image.id) {
+            for layer in layers {
                 self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
             }
+            // As it is here: it may have come with other blobs.
+            let id = image.id.to_string();
+            blocking("unpacking an image", move || Ok(store.prepare(&store.get(&id)?, &unpacker)?)).await?;
             return Ok(sizes);
         }
-        for layer in &image.manifest.layers {
+        for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Waiting, layer.size).await;
         }
-        let layers = image.manifest.layers.iter().enumerate();
-        let fetches: FuturesOrdered<_> = layers.map(|(index, layer)| self.layer(index, layer)).collect();
-        let facts: Vec<LayerFacts> = fetches.try_collect().await?;
-        for ((layer, facts), expected) in image.manifest.layers.iter().zip(&facts).zip(&image.config.rootfs.diff_ids) {
-            let what = format!("layer {} uncompressed", layer.digest);
-            crate::content::verify(&what, expected, facts.size, &facts.diff_id, facts.size)?;
+        let (arrive, arrivals) = mpsc::channel();
+        let fetching = async move {
+            let fetches = layers.iter().enumerate().map(|(index, layer)| self.layer(index, layer));
+            let mut fetches: FuturesOrdered<_> = fetches.collect();
+            while let Some(is_new) = fetches.try_next().await? {
+                // Why nobody unpacks any more is told below.
+                let _ = arrive.send(is_new);
+            }
+            Ok::<_, Error>(())
+        };
+        let (image, reporter) = (image.clone(), self.reporter.clone());
+        let work = move || unpack(&store, &image, &unpacker, arrivals, &reporter);
+        let mut unpacking = pin!(blocking("unpacking an image", work));
+        tokio::select! {
+            biased;
+            sizes = &mut unpacking => sizes,
+            fetched = fetching => {
+                // Also after a failure: what it leaves is there for the next collection to find.
+                let sizes = unpacking.await;
+                fetched.and(sizes)
+            }
         }
-        Ok(facts.into_iter().map(|facts| facts.size).collect())
     }
 
-    async fn layer(&self, index: usize, layer: &Descriptor) -> Result<LayerFacts> {
+    /// Brings the blob of a layer; whether it had to.
+    async fn layer(&self, index: usize, layer: &Descriptor) -> Result<bool> {
         let (store, blob) = (Arc::clone(self.store), layer.clone());
-        // A damaged blob is as good as none.
-        let known = blocking("looking for a layer", move || Ok(store.known_layer(&blob).ok().flatten())).await?;
-        if let Some(facts) = known {
+        if blocking("looking for a layer", move || Ok(store.has_layer(&blob))).await? {
             self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
-            return Ok(facts);
+            return Ok(false);
         }
         // Each layer begins at another of those who have it.
         let mut sources = Sources { whole: self.sources.to_vec(), ahead: self.ahead.to_vec() };
         sources.whole.rotate_left(index % self.sources.len().max(1));
-        let facts = self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
+        self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
         self.reporter.layer(layer.digest, LayerState::Downloaded, layer.size).await;
-        Ok(facts)
+        Ok(true)
     }
 
-    /// Unpacks, and names the image.
+    /// Names the image.
     async fn finish(
         &self,
         name: &Reference,
@@ -197,31 +216,36 @@ impl Pull<'_> {
         image: Image,
         sizes: Vec<u64>,
     ) -> Result<Done> {
-        let (store, unpacker, name) = (Arc::clone(self.store), self.unpacker.clone(), name.clone());
-        let (reporter, now) = (self.reporter.clone(), self.request.now);
-        blocking("unpacking an image", move || {
-            let is_new = store.sizes_of(&image.id).is_none();
+        let (store, name, now) = (Arc::clone(self.store), name.clone(), self.request.now);
+        blocking("naming an image", move || {
             store.keep_document(&document.bytes)?;
             store.keep_document(&config_bytes)?;
-            let mut before: Option<&Descriptor> = None;
-            let tell = |layer: Option<&Descriptor>, state| {
-                if let Some(layer) = layer.filter(|_| is_new) {
-                    reporter.bytes(layer.digest, state, layer.size, layer.size);
-                }
-            };
-            store.prepare_telling(&image, &unpacker, |index| {
-                let layer = image.manifest.layers.get(index);
-                tell(before, LayerState::Pulled);
-                tell(layer, LayerState::Extracting);
-                before = layer;
-            })?;
-            tell(before, LayerState::Pulled);
             let manifest = &document.descriptor;
             let changed = store.add_pulled(Pulled { image: &image, manifest, sizes, name: &name, digest }, now)?;
             Ok(Done { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
         })
         .await
     }
+}
+
+/// Unpacks each layer when `arrivals` says that its blob is here, and whether it is new; returns the uncompressed bytes of each.
+fn unpack(
+    store: &Store,
+    image: &Image,
+    unpacker: &Unpacker,
+    arrivals: mpsc::Receiver<bool>,
+    reporter: &Reporter,
+) -> Result<Vec<u64>> {
+    let mut steps = store.unpacking_pulled(image, unpacker);
+    let unpack = |layer: &Descriptor| {
+        let is_new = arrivals.recv().map_err(|_| Error::Thread("waiting for a layer"))?;
+        let tell = |state| is_new.then(|| reporter.bytes(layer.digest, state, layer.size, layer.size));
+        tell(LayerState::Extracting);
+        let size = steps.next().ok_or(Error::Thread("looking for a layer in its image"))??;
+        tell(LayerState::Pulled);
+        Ok(size)
+    };
+    image.manifest.layers.iter().map(unpack).collect()
 }
 
 /// Runs what waits for the disk on a thread that may wait.

@@ -47,8 +47,12 @@ fn image() -> Arc<Image> {
     tar.append_data(&mut header, "file", std::io::repeat(7).take(200_000)).unwrap();
     let layer = tar.into_inner().unwrap();
     let diff_id = Digest::of(&layer);
+    image_of(layer, diff_id, "honest")
+}
+
+fn image_of(layer: Vec<u8>, diff_id: Digest, author: &str) -> Arc<Image> {
     let platform = Platform::host();
-    let config = serde_json::json!({"architecture": platform.architecture, "os": platform.os, "config": {},
+    let config = serde_json::json!({"architecture": platform.architecture, "os": platform.os, "config": {}, "author": author,
         "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
     let config = config.to_string().into_bytes();
     let of = |media_type: &str, bytes: &[u8]| Descriptor::new(media_type, Digest::of(bytes), bytes.len() as u64);
@@ -149,6 +153,29 @@ async fn the_next_node_gives_what_one_does_not() {
         }
         pull(&sources).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
         assert_eq!(store.get("r.example/app:1").unwrap().id, Digest::of(&image.config));
+    }
+}
+
+/// Another image's layer with this one's diff id would be taken for it by all later pulls.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_layer_must_be_what_its_image_says_also_where_that_is_unpacked_already() {
+    let (honest, all) = (image(), Registries::new(settings()));
+    let mut layer = honest.layer.clone();
+    layer[1000] ^= 1;
+    let liar = image_of(layer, Digest::of(&honest.layer), "liar");
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(Store::open(dir.path()).unwrap());
+    let pull = async |image: &Arc<Image>| {
+        let reference = format!("{}/app:1", bad(image, &[])).parse().unwrap();
+        let request = PullRequest { reference, all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
+        all.pull(&store, &Unpacker::InProcess, request, &reporter()).await.map_err(|error| error.to_string())
+    };
+    for images in [0, 1] {
+        let error = pull(&liar).await.unwrap_err();
+        assert!(error.contains("digest mismatch") && error.contains("uncompressed"), "{error}");
+        let (snapshots, staged) = (left(&dir.path().join("image/snapshots")), left(&dir.path().join("image/staging")));
+        assert_eq!((store.list().unwrap().len(), snapshots, staged), (images, images, 0));
+        pull(&honest).await.unwrap();
     }
 }
 

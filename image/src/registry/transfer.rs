@@ -17,7 +17,7 @@ use super::{Error, Result, retry};
 use crate::content::ContentStore;
 use crate::digest::Digest;
 use crate::manifest::Descriptor;
-use crate::store::{LayerFacts, Store};
+use crate::store::Store;
 
 /// Pieces that wait for the disk.
 const AHEAD: usize = 32;
@@ -52,7 +52,7 @@ pub enum Step {
     Waiting,
     Downloading(u64),
     Retrying(String),
-    Done(LayerFacts),
+    Done,
     Failed(Arc<Mutex<Option<Error>>>),
 }
 
@@ -68,7 +68,7 @@ impl Transfers {
         store: &Arc<Store>,
         layer: &Descriptor,
         reporter: &Reporter,
-    ) -> Result<LayerFacts> {
+    ) -> Result<()> {
         loop {
             let (transfer, own) = self.join(sources, store, layer);
             match follow(&transfer, own, layer, reporter).await {
@@ -96,7 +96,7 @@ impl Transfers {
             // The semaphore is never closed.
             let _slot = slots.acquire_owned().await;
             let end = match download(&sources, store, &layer, &sender).await {
-                Ok(facts) => Step::Done(facts),
+                Ok(()) => Step::Done,
                 Err(error) => Step::Failed(Arc::new(Mutex::new(Some(error)))),
             };
             sender.send_replace(end);
@@ -116,7 +116,7 @@ impl Transfers {
 }
 
 /// Tells of a download until its end.
-async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &Reporter) -> Result<LayerFacts> {
+async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &Reporter) -> Result<()> {
     let mut step = transfer.step.clone();
     let mut told: Option<Instant> = None;
     loop {
@@ -134,7 +134,7 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
                 let state = LayerState::Retrying;
                 reporter.tell(Event::Layer { digest, state, current: 0, total, detail: Some(why) }).await;
             }
-            Step::Done(facts) => return Ok(facts),
+            Step::Done => return Ok(()),
             Step::Failed(error) => {
                 // It belongs to who began; the others try for themselves.
                 let error = if own { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
@@ -143,7 +143,7 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
         }
         if step.changed().await.is_err() {
             // Its last word may have come between.
-            if matches!(*step.borrow(), Step::Done(_) | Step::Failed(_)) {
+            if matches!(*step.borrow(), Step::Done | Step::Failed(_)) {
                 continue;
             }
             return Err(Error::Thread("downloading a layer"));
@@ -151,20 +151,14 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
     }
 }
 
-async fn download(
-    sources: &Sources,
-    store: Arc<Store>,
-    layer: &Descriptor,
-    step: &watch::Sender<Step>,
-) -> Result<LayerFacts> {
+async fn download(sources: &Sources, store: Arc<Store>, layer: &Descriptor, step: &watch::Sender<Step>) -> Result<()> {
     // Another download may have ended between the look of who wants this one and its beginning.
     let (looking, wanted) = (Arc::clone(&store), layer.clone());
-    let known = tokio::task::spawn_blocking(move || looking.known_layer(&wanted).ok().flatten()).await;
-    if let Ok(Some(facts)) = known {
-        return Ok(facts);
+    if tokio::task::spawn_blocking(move || looking.has_layer(&wanted)).await.unwrap_or_default() {
+        return Ok(());
     }
     let expected = layer.clone();
-    receive(sources, layer, step, move |pieces| store.take_layer(pieces, &expected)).await
+    receive(sources, layer, step, move |pieces| store.take_blob(pieces, &expected)).await
 }
 
 /// Downloads a blob into a content store, whoever else does so.

@@ -42,6 +42,7 @@ pub(crate) struct Layer<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unpacked {
     pub(crate) entries: u64,
+    /// Of the archive, uncompressed.
     pub(crate) bytes: u64,
 }
 
@@ -75,13 +76,13 @@ impl Snapshots {
         self.root.join(chain_id.hex()).join("fs")
     }
 
-    /// Unpacks `layer` unless it is there; threads that want the same layer wait for the first.
-    pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<PathBuf> {
+    /// Unpacks `layer` unless it is there, and then its blob is not looked at; threads that want the same layer wait for the first.
+    pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<Unpacked>> {
         let target = self.dir(&layer.chain_id);
         let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             if target.exists() {
-                return Ok(target);
+                return Ok(None);
             }
             if busy.insert(layer.chain_id) {
                 break;
@@ -92,10 +93,10 @@ impl Snapshots {
         let result = self.unpack(layer, limits, unpacker);
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&layer.chain_id);
         self.done.notify_all();
-        result.map(|()| target)
+        result.map(Some)
     }
 
-    fn unpack(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<()> {
+    fn unpack(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Unpacked> {
         let staging = self.staging.join(format!("layer-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let into = staging.join("fs");
         fs::create_dir_all(&into).map_err(|error| Error::io("create", into.display(), error))?;
@@ -105,7 +106,7 @@ impl Snapshots {
         };
         let outcome = outcome.and_then(|unpacked| {
             tracing::debug!(layer = %layer.diff_id, entries = unpacked.entries, bytes = unpacked.bytes, "layer unpacked");
-            self.publish(&staging, &layer.chain_id)
+            self.publish(&staging, &layer.chain_id).map(|()| unpacked)
         });
         if outcome.is_err() {
             remove_tree(&staging)?;

@@ -12,8 +12,8 @@ use rustix::io::Errno;
 use super::place::{Placer, c_string, components, stat};
 use super::remove::remove_at;
 use super::{Layer, Unpacked};
-use crate::archive::{Decoder, Entry, Kind, Limited, Limits, TarReader, most_uncompressed};
-use crate::content::{VerifiedReader, verify};
+use crate::archive::{Decoder, Entry, Kind, Limited, Limits, TarReader, most_uncompressed, read_ahead};
+use crate::content::{Room, VerifiedReader, verify};
 use crate::digest::{HashingReader, drain};
 use crate::error::{Error, Result};
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
@@ -36,45 +36,67 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
     let is_plain = matches!(decoder, Decoder::None(_)) && layer.digest == layer.diff_id;
     let limits = Limits { bytes: limits.bytes.min(most_uncompressed(layer.size)), ..limits };
     let limited = Limited::new(decoder.by_ref(), limits.bytes, "bytes");
-    let (unpacked, content) = if is_plain {
-        (unpack(TarReader::new(limited, limits), layer, into)?.0, None)
-    } else {
-        let (unpacked, content) = unpack(TarReader::new(HashingReader::new(limited), limits), layer, into)?;
-        (unpacked, Some(content.finish()))
-    };
+    let unpacked = read_ahead(limited, |content| -> Result<_> {
+        if is_plain {
+            return Ok((unpack(TarReader::new(content, limits), layer, into)?.0, (layer.diff_id, layer.size)));
+        }
+        let (entries, content) = unpack(TarReader::new(HashingReader::new(content), limits), layer, into)?;
+        Ok((entries, content.finish()))
+    });
+    let (entries, (diff_id, size)) = unpacked.map_err(read_failed)??;
     decoder.drain().map_err(read_failed)?;
-    if let Some((diff_id, size)) = content {
-        verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
-    }
-    Ok(unpacked)
+    verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
+    Ok(Unpacked { entries, bytes: size })
 }
 
-/// Unpacks all entries; what they came from is read to its end.
-fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Result<(Unpacked, R)> {
+/// Unpacks all entries, and tells how many; what they came from is read to its end.
+fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Result<(u64, R)> {
     let root = rustix::fs::open(into, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
         .map_err(|error| Error::io("open", into.display(), error))?;
     // The root's own metadata, if the layer has no entry for it: the layer below's, or root's 0755.
-    let mut unpacking = Unpacking::new(Placer::new(root, layer.parents));
+    let mut unpacking = Unpacking::new(Placer::new(root, layer.parents), into);
     unpacking.inherit_root(layer.parents)?;
     while let Some(entry) = tar.next_entry()? {
         unpacking.apply(&entry, &mut tar)?;
     }
     unpacking.placer.leave()?;
 
-    let unpacked = Unpacked { entries: tar.entries(), bytes: tar.content_bytes() };
+    let entries = tar.entries();
     let mut rest = tar.into_inner();
     drain(&mut rest).map_err(|error| Error::io("read layer", layer.digest, error))?;
-    Ok((unpacked, rest))
+    Ok((entries, rest))
 }
 
-struct Unpacking {
+struct Unpacking<'a> {
     placer: Placer,
+    contents: Contents<'a>,
+}
+
+/// Writes what files hold, as long as the disk of `into` has room.
+struct Contents<'a> {
+    into: &'a Path,
+    room: Room,
     buffer: Vec<u8>,
 }
 
-impl Unpacking {
-    fn new(placer: Placer) -> Unpacking {
-        Unpacking { placer, buffer: vec![0; COPY_BUFFER] }
+impl Contents<'_> {
+    fn copy(&mut self, entry: &Entry, content: &mut impl Read, mut file: &File) -> Result<()> {
+        loop {
+            let count = match content.read(&mut self.buffer) {
+                Ok(0) => return Ok(()),
+                Ok(count) => count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(Error::io("read content of", String::from_utf8_lossy(&entry.path), error)),
+            };
+            self.room.take(file, self.into, count as u64)?;
+            file.write_all(&self.buffer[..count]).map_err(|error| failed(entry, error))?;
+        }
+    }
+}
+
+impl<'a> Unpacking<'a> {
+    fn new(placer: Placer, into: &'a Path) -> Self {
+        Unpacking { placer, contents: Contents { into, room: Room::default(), buffer: vec![0; COPY_BUFFER] } }
     }
 
     fn inherit_root(&self, parents: &[std::path::PathBuf]) -> Result<()> {
@@ -109,15 +131,15 @@ impl Unpacking {
             return self.whiteout(entry, dirs, name);
         }
         let name = c_string(name)?;
-        let fresh = self.make_room(entry, dirs, &name)?;
+        let before = self.make_room(entry, dirs, &name)?;
         if let Kind::HardLink(target) = &entry.kind {
             return self.hard_link(entry, target, dirs, &name);
         }
         let parent = self.placer.parent(&entry.path, dirs)?;
         let made = match &entry.kind {
-            Kind::Directory => make_dir(parent, &name, entry, fresh),
+            Kind::Directory => make_dir(parent, &name, entry, before),
             Kind::File(_) => {
-                make_file(parent, &name, entry, content, &mut self.buffer)?;
+                make_file(parent, &name, entry, |file| self.contents.copy(entry, content, file))?;
                 Ok(())
             }
             _ => make_special(parent, &name, entry),
@@ -138,13 +160,13 @@ impl Unpacking {
     }
 
     /// Removes what an earlier entry put at the name, except a directory under a directory.
-    fn make_room(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Room> {
+    fn make_room(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Before> {
         check_xattrs(entry)?;
         let parent = self.placer.parent(&entry.path, dirs)?;
-        let Some(old) = stat(parent, name).map_err(|error| failed(entry, error))? else { return Ok(Room::Free) };
+        let Some(old) = stat(parent, name).map_err(|error| failed(entry, error))? else { return Ok(Before::Nothing) };
         let is_dir = FileType::from_raw_mode(old.st_mode) == FileType::Directory;
         if is_dir && entry.kind == Kind::Directory {
-            return Ok(Room::Directory);
+            return Ok(Before::Directory);
         }
         if let Kind::HardLink(target) = &entry.kind
             && components(target)?.split_last() == Some((&name.to_bytes(), dirs))
@@ -153,7 +175,7 @@ impl Unpacking {
         }
         remove_at(parent, name).map_err(|error| failed(entry, error))?;
         self.placer.leave()?;
-        Ok(if is_whiteout(&old) { Room::Whiteout } else { Room::Free })
+        Ok(if is_whiteout(&old) { Before::Whiteout } else { Before::Nothing })
     }
 
     fn whiteout(&mut self, entry: &Entry, dirs: &[&[u8]], name: &[u8]) -> Result<()> {
@@ -162,7 +184,7 @@ impl Unpacking {
             return set_opaque(parent).map_err(|error| failed(entry, error));
         }
         if name.starts_with(WHITEOUT_META) {
-            // AUFS's own bookkeeping, which the layer format reserves and Docker passes over.
+            // AUFS's own bookkeeping, which the layer format rooms and Docker passes over.
             return Ok(());
         }
         let hidden = &name[WHITEOUT.len()..];
@@ -204,36 +226,29 @@ impl Unpacking {
 
 /// What was at an entry's name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
-    Free,
+enum Before {
+    Nothing,
     Whiteout,
     Directory,
 }
 
-fn make_dir(parent: &OwnedFd, name: &CStr, entry: &Entry, room: Room) -> Result<(), Errno> {
-    if room != Room::Directory {
+fn make_dir(parent: &OwnedFd, name: &CStr, entry: &Entry, before: Before) -> Result<(), Errno> {
+    if before != Before::Directory {
         rustix::fs::mkdirat(parent, name, Mode::RWXU)?;
     }
     let dir = open_dir(parent, name)?;
-    if room == Room::Whiteout {
+    if before == Before::Whiteout {
         set_opaque(&dir)?;
     }
     dress(&dir, entry)?;
     rustix::fs::futimens(&dir, &times(entry.mtime))
 }
 
-fn make_file(parent: &OwnedFd, name: &CStr, entry: &Entry, content: &mut impl Read, buffer: &mut [u8]) -> Result<()> {
+fn make_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&File) -> Result<()>) -> Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let fd = rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR).map_err(|error| failed(entry, error))?;
-    let mut file = File::from(fd);
-    loop {
-        match content.read(buffer) {
-            Ok(0) => break,
-            Ok(count) => file.write_all(&buffer[..count]).map_err(|error| failed(entry, error))?,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(Error::io("read content of", String::from_utf8_lossy(&entry.path), error)),
-        }
-    }
+    let file = File::from(fd);
+    fill(&file)?;
     dress(&file, entry)
         .and_then(|()| rustix::fs::futimens(&file, &times(entry.mtime)))
         .map_err(|error| failed(entry, error))

@@ -53,7 +53,7 @@ use crate::gc::{self, Holdings};
 use crate::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, to_json};
 use crate::reference::Reference;
 use crate::rootfs::MergedRoot;
-use crate::snapshot::{Layer, Snapshots, Unpacker, remove_tree};
+use crate::snapshot::{Layer, Snapshots, Unpacked, Unpacker, remove_tree};
 
 /// Images of one node. All methods may be called from several threads.
 pub struct Store {
@@ -201,37 +201,29 @@ impl Store {
     /// # Errors
     /// What is wrong with a layer; no half-made snapshot stays.
     pub fn prepare(&self, image: &Image, unpacker: &Unpacker) -> Result<Vec<PathBuf>> {
-        self.prepare_telling(image, unpacker, |_| ())
+        self.unpacking(image, unpacker).try_for_each(|unpacked| unpacked.map(drop))?;
+        Ok(self.lower_dirs(image))
     }
 
-    /// As [`Store::prepare`], telling of each layer before it is unpacked.
-    ///
-    /// # Errors
-    /// As [`Store::prepare`].
-    pub(crate) fn prepare_telling(
-        &self,
-        image: &Image,
-        unpacker: &Unpacker,
-        mut tell: impl FnMut(usize),
-    ) -> Result<Vec<PathBuf>> {
+    /// Each step unpacks a layer, from the bottom, unless it is unpacked already; none is to follow an error. Nothing of the image
+    /// is collected meanwhile.
+    fn unpacking(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<Option<Unpacked>>> {
         let diff_ids = &image.config.rootfs.diff_ids;
-        let _lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest).chain(chain_ids(diff_ids)));
-        let mut lower: Vec<PathBuf> = Vec::with_capacity(diff_ids.len());
+        let lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest).chain(chain_ids(diff_ids)));
+        let lower = self.lower_dirs(image);
         let layers = image.manifest.layers.iter().zip(diff_ids).zip(chain_ids(diff_ids));
-        for (index, ((blob, diff_id), chain_id)) in layers.enumerate() {
-            tell(index);
+        layers.enumerate().map(move |(below, ((blob, diff_id), chain_id))| {
+            let _held = &lease;
             let layer = Layer {
                 blob: self.content.path(&blob.digest),
                 digest: blob.digest,
                 size: blob.size,
                 diff_id: *diff_id,
                 chain_id,
-                parents: &lower,
+                parents: &lower[lower.len() - below..],
             };
-            let dir = self.snapshots.ensure(&layer, self.limits, unpacker)?;
-            lower.insert(0, dir);
-        }
-        Ok(lower)
+            self.snapshots.ensure(&layer, self.limits, unpacker)
+        })
     }
 
     /// The merged view of a prepared image, for lookups and copies without a mount.

@@ -4,12 +4,14 @@ use std::io::Read;
 use std::sync::{Arc, PoisonError};
 
 use super::{Image, Store};
+use crate::archive::Limited;
 use crate::catalog::Record;
-use crate::content::{ContentStore, ingest_into, measure, verify};
-use crate::digest::Digest;
+use crate::content::{ContentStore, ingest, measure, verify};
+use crate::digest::{Digest, drain};
 use crate::error::{Error, Result};
 use crate::manifest::{DOCUMENT_LIMIT, Descriptor, Manifest, Platform, platforms};
 use crate::reference::Reference;
+use crate::snapshot::Unpacker;
 
 /// What a layer is when uncompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,13 +51,42 @@ impl Store {
     /// # Errors
     /// [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::InvalidDocument`], [`Error::Io`]; nothing stays then.
     pub(crate) fn take_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerFacts> {
-        let writer = self.content.writer_of(&expected.digest, expected.size)?;
-        let layer = ingest_into(writer, source, self.limits.bytes)?;
+        let layer = ingest(&self.content, source, self.limits.bytes)?;
         let what = format!("layer {}", expected.digest);
         verify(&what, &expected.digest, expected.size, &layer.blob.digest, layer.blob.size)?;
         let (diff_id, size) = layer.diff.map_err(|reason| Error::document(&what, reason))?;
         self.publish(layer.blob)?;
         Ok(LayerFacts { diff_id, size })
+    }
+
+    /// Takes the blob of a layer in, all of `source`, without looking into it: [`unpacking_pulled`](Self::unpacking_pulled) will.
+    ///
+    /// # Errors
+    /// [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`], [`Error::Io`]; nothing stays then.
+    pub(crate) fn take_blob(&self, source: impl Read, expected: &Descriptor) -> Result<()> {
+        self.content.put_coming(Limited::new(source, self.limits.bytes, "bytes"), &expected.digest, expected.size)
+    }
+
+    /// Each step unpacks a layer whose blob has come, from the bottom, and tells its uncompressed bytes once it is known to be what
+    /// the image says. None is to follow an error.
+    pub(crate) fn unpacking_pulled(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<u64>> {
+        let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids);
+        self.unpacking(image, unpacker).zip(layers).map(|(unpacked, (blob, diff_id))| {
+            if let Some(unpacked) = unpacked? {
+                return Ok(unpacked.bytes);
+            }
+            // The snapshot is of another blob, perhaps, and this one would be taken for its like from now on.
+            let facts = self.known_layer(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
+            verify(&format!("layer {} uncompressed", blob.digest), diff_id, facts.size, &facts.diff_id, facts.size)?;
+            Ok(facts.size)
+        })
+    }
+
+    /// Whether the layer `blob` need not be brought. What a pull left that didn't come to its end is verified: a damaged blob is as
+    /// good as none.
+    pub(crate) fn has_layer(&self, blob: &Descriptor) -> bool {
+        let is_sound = |source| self.recorded_layer(blob).is_some() || drain(source).is_ok();
+        self.content.open_verified(&blob.digest, blob.size).is_ok_and(is_sound)
     }
 
     /// What the layer `blob` is, if it is here already.
@@ -66,20 +97,22 @@ impl Store {
         if !self.content.contains(&blob.digest) {
             return Ok(None);
         }
-        let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
-        for (id, record) in records {
-            let Ok(image) = self.read_image(id, &record) else { continue };
-            let at = image.manifest.layers.iter().position(|layer| layer.digest == blob.digest);
-            let sizes = record.layer_sizes.iter().copied();
-            let mut facts = image.config.rootfs.diff_ids.iter().copied().zip(sizes);
-            if let Some((diff_id, size)) = at.and_then(|at| facts.nth(at)) {
-                return Ok(Some(LayerFacts { diff_id, size }));
-            }
+        if let Some(facts) = self.recorded_layer(blob) {
+            return Ok(Some(facts));
         }
-        // Left by a pull that didn't come to its end.
         let diff = measure(self.content.open_verified(&blob.digest, blob.size)?, blob, self.limits.bytes)?;
         let (diff_id, size) = diff.map_err(|reason| Error::document(format!("layer {}", blob.digest), reason))?;
         Ok(Some(LayerFacts { diff_id, size }))
+    }
+
+    /// What the layer `blob` is in an image that is here.
+    fn recorded_layer(&self, blob: &Descriptor) -> Option<LayerFacts> {
+        let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
+        records.into_iter().find_map(|(id, record)| {
+            let image = self.read_image(id, &record).ok()?;
+            let at = image.manifest.layers.iter().position(|layer| layer.digest == blob.digest)?;
+            Some(LayerFacts { diff_id: *image.config.rootfs.diff_ids.get(at)?, size: *record.layer_sizes.get(at)? })
+        })
     }
 
     /// Blobs, which need a [`Lease`](super::Lease) until an image names them.

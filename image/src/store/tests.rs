@@ -411,11 +411,12 @@ fn nothing_that_takes_long_holds_off_collection() {
     let image = store.get("app:1").unwrap();
     store.commit(&image, Source(&store, &tar), CommitOptions::default()).unwrap();
     assert!(store.add_layer(Source(&store, &tar)).unwrap().is_some());
-    let remove = |_| {
-        assert!(store.collecting.try_write().is_ok());
-        store.prune(&PruneRules { all: true, ..PruneRules::default() }, Users::new).unwrap();
-    };
-    let lower = store.prepare_telling(&image, &Unpacker::InProcess, remove).unwrap();
+    let mut unpacking = store.unpacking(&image, &Unpacker::InProcess);
+    assert!(store.collecting.try_write().is_ok());
+    store.prune(&PruneRules { all: true, ..PruneRules::default() }, Users::new).unwrap();
+    assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
+    drop(unpacking);
+    let lower = store.lower_dirs(&image);
     assert!(lower[0].join("hello").exists() && store.list().unwrap().is_empty());
     store.collect(&BTreeSet::new()).unwrap();
     assert!(is_empty(&store));

@@ -261,6 +261,53 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
 }
 
 #[test]
+fn a_layer_is_unpacked_while_the_next_still_comes_and_none_is_pushed_behind_another() {
+    let node = Node::start();
+    let mut content = Content::default();
+    let image = content.image("linux/amd64", &[b"first", b"second"], Compression::Gzip);
+    content.tag("1", &image);
+    let layers = content.layers(&image);
+    let (pulling, pushing) = (Gate::default(), Gate::default());
+    let (gates, second) = ((pulling.clone(), pushing.clone()), layers[1].clone());
+    let server = Server::start(&node, move |request| {
+        match request.method.as_str() {
+            "GET" if request.path.contains(&second) => gates.0.pass(),
+            "HEAD" if request.path.contains("/blobs/") => gates.1.pass(),
+            "PUT" => return Response::new(201, ""),
+            _ => {}
+        }
+        content.answer(request)
+    });
+    let name = format!("{}/x:1", server.address);
+    let begin = |verb| node.orca_command(&[verb, &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
+    let mut pull = begin("pull");
+    let snapshots = || std::fs::read_dir(node.data_dir().join("image/snapshots")).unwrap().count();
+    node.wait_for("the first layer is unpacked", || snapshots() == 1);
+    pulling.open();
+    assert!(pull.wait().unwrap().success());
+    assert_eq!(snapshots(), 2);
+    let mut push = begin("push");
+    node.wait_for("both layers are on their way", || layers.iter().all(|layer| server.count("HEAD", layer) > 0));
+    pushing.open();
+    assert!(push.wait().unwrap().success());
+}
+
+#[test]
+fn what_is_unpacked_leaves_room_on_the_disk() {
+    let mut node = Node::prepare(&[]);
+    node.mount_disk("96m");
+    node.start_daemon();
+    let mut content = Content::default();
+    let image = content.image("linux/amd64", &[&vec![0; 96 << 20]], Compression::Gzip);
+    content.tag("1", &image);
+    let server = Server::start(&node, move |request| content.answer(request));
+    let error = node.fails(1, &["pull", &format!("{}/x:1", server.address)]);
+    assert!(error.contains("its disk is full but for the last 1 MiB"), "{error}");
+    has_nothing(&node);
+    assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
+}
+
+#[test]
 fn an_abandoned_pull_leaves_nothing_and_a_daemon_that_dies_neither() {
     let mut node = Node::start();
     let (content, layer) = one_layer();
