@@ -73,6 +73,13 @@ for n in range(int(count)):
     if n % 50 == 0: time.sleep(0.001)
 "#;
 
+/// Sends so many long datagrams to an address where nobody listens.
+const FLOOD: &str = r#"
+import socket, sys
+s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+for _ in range(int(sys.argv[2])): s.sendto(bytes(1300), (sys.argv[1], 9))
+"#;
+
 fn until(what: &str, mut done: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !done() {
@@ -96,6 +103,28 @@ fn keys_change_without_loss(t: &Topology, device: &str) {
     let lost: Vec<u32> = (1..=count).filter(|number| !said.contains(&format!("icmp_seq={number} ttl="))).collect();
     assert!(lost.is_empty(), "of {count} pings these had no answer: {lost:?}");
     assert!(seconds <= 130 || handshake() > before, "the same keys for {seconds} s");
+}
+
+/// The line takes next to nothing, until the socket takes nothing either.
+fn it_receives_while_it_cannot_send(t: &Topology, device: &str) {
+    let tc = |words: &str| assert!(t.run("host", "tc", &words.split(' ').collect::<Vec<_>>()).status.success());
+    let flood = |from, to, count| assert!(t.run(from, "python3", &["-c", FLOOD, to, count]).status.success());
+    let count = |way: &str| {
+        let told = t.run("host", "ip", &["-s", "-j", "link", "show", device]).stdout;
+        serde_json::from_slice::<serde_json::Value>(&told).unwrap()[0]["stats64"][way]["packets"].as_u64().unwrap()
+    };
+    tc("qdisc add dev uplink0 root tbf rate 8kbit burst 128k limit 64m");
+    until("no more is taken from the device", || {
+        let before = count("tx");
+        flood("host", "10.5.0.2", "5000");
+        count("tx") == before
+    });
+    let before = count("rx");
+    until("something comes all the same", || {
+        flood("outside", "10.5.0.1", "1");
+        count("rx") > before
+    });
+    tc("qdisc delete dev uplink0 root");
 }
 
 #[test]
@@ -187,4 +216,6 @@ fn it_speaks_with_a_standard_peer() {
     let _tunnel = open();
     until("this end begins a session", || ping("host", "10.5.0.2"));
     keys_change_without_loss(&t, &device);
+    it_receives_while_it_cannot_send(&t, &mesh.device);
+    until("sending goes on", || ping("host", "10.5.0.2"));
 }

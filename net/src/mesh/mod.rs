@@ -4,13 +4,15 @@
 //! - [`packet`] (pure): cutting and joining what the kernel hands over and takes in one piece;
 //! - [`tun`], [`udp`]: the device and the socket, many packets in one call;
 //! - [`inbox`]: what has come, opened and sorted;
-//! - [`Tunnel`]: peers, sessions, and the threads between the two;
+//! - [`carrier`]: the threads between the device and the socket;
+//! - [`Tunnel`]: peers and sessions;
 //! - [`End`]: a node's end of it, of either kind.
 //!
 //! Sources are checked where packets come in: a peer's packet must be from an address that it owns, or it is dropped. What may
 //! then go where is for the packet filter to say. Clients of published ports have addresses that no node owns: their packets cross
 //! within others ([`packet::vxlan`]), by a device of their own.
 
+mod carrier;
 mod end;
 mod inbox;
 mod kernel;

@@ -18,13 +18,13 @@ use super::packet::sign::Sign;
 use super::remotes::Remotes;
 use super::tun::{Kind, Queue};
 use super::udp::Socket;
-use super::workers;
+use super::{carrier, workers};
 use crate::Error;
 use crate::peers::{Mesh, PeerState};
 
 /// Beginnings of sessions in a second from which on a peer has to show that it is where it says, twice counted.
 const HANDSHAKES: u64 = 2_000;
-/// Threads each way at most.
+/// Queues of the device at most, each with a socket and its threads.
 const THREADS: usize = 4;
 /// Numbers of peers have 24 bits.
 const INDEX_MASK: u32 = 0x00ff_ffff;
@@ -151,7 +151,10 @@ impl Tunnel {
     /// # Errors
     /// If they are not what they should be.
     pub fn adopt(mesh: &Mesh, held: &Held, descriptors: Vec<OwnedFd>, elsewhere: &Elsewhere) -> Result<Self, Error> {
-        if descriptors.len() != held.queues + held.sockets + held.ingress || held.queues == 0 || held.sockets == 0 {
+        if descriptors.len() != held.queues + held.sockets + held.ingress
+            || held.queues == 0
+            || held.sockets != held.queues
+        {
             return Err(Error::Malformed { what: "a predecessor's descriptors" });
         }
         let mut descriptors = descriptors.into_iter();
@@ -193,13 +196,10 @@ impl Tunnel {
         let (device, port) = (mesh.device.clone(), mesh.port);
         let mut tunnel = Self { shared, threads: Vec::new(), device, ingress: ingress_device(mesh), port };
         for number in 0..tunnel.shared.queues.len() {
-            tunnel.spawn("mesh-out", number, workers::carry_out)?;
+            tunnel.spawn("mesh", number, carrier::carry_both_ways)?;
         }
         for number in 0..tunnel.shared.ingress.len() {
             tunnel.spawn("mesh-across", number, workers::carry_across)?;
-        }
-        for number in 0..tunnel.shared.sockets.len() {
-            tunnel.spawn("mesh-in", number, workers::carry_in)?;
         }
         tunnel.spawn("mesh-clock", 0, |shared, _| workers::keep_time(shared))?;
         tunnel.lead(mesh, elsewhere);

@@ -263,8 +263,15 @@ impl Outgoing {
         self.messages.push(Message { to, start, length, segment: length, count: 1 });
     }
 
-    /// Sends what waits. What cannot go is lost, as datagrams are.
+    /// Sends what waits, and waits for the network to take it. What cannot go is lost, as datagrams are.
     pub fn flush(&mut self, socket: &Socket) {
+        while !self.offer(socket) {
+            wait_writable(socket);
+        }
+    }
+
+    /// The same as far as the network takes it at once; whether that was all.
+    pub fn offer(&mut self, socket: &Socket) -> bool {
         let mut sent = 0;
         while let Some(rest) = self.messages.get(sent..).filter(|rest| !rest.is_empty()) {
             match send_some(socket, &self.buffer, rest) {
@@ -273,8 +280,8 @@ impl Outgoing {
                     match error.raw_os_error() {
                         Some(libc::EINTR) => continue,
                         Some(libc::EAGAIN) => {
-                            wait_writable(socket);
-                            continue;
+                            self.messages.drain(..sent);
+                            return false;
                         }
                         // A device that cannot sum up, or a way too narrow: one by one, and in pieces.
                         Some(libc::EIO | libc::EINVAL | libc::EMSGSIZE) if rest[0].count > 1 => {
@@ -290,6 +297,7 @@ impl Outgoing {
         }
         self.messages.clear();
         self.used = 0;
+        true
     }
 }
 

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use boringtun::noise::TunnResult;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::inbox::Inbox;
 use super::packet::frame::{LINK, strip};
 use super::packet::sign::Sign;
 use super::packet::split::split;
@@ -17,7 +16,7 @@ use super::packet::{HEADER, LONGEST, SLACK, addresses};
 use super::remotes::{Remote, Remotes};
 use super::tun::Queue;
 use super::tunnel::Shared;
-use super::udp::{Incoming, LARGEST, Outgoing, Socket};
+use super::udp::{LARGEST, Outgoing, Socket};
 
 /// How often it is looked whether something is due.
 const TICK: Duration = Duration::from_millis(250);
@@ -52,15 +51,6 @@ fn socket_of(shared: &Shared, number: usize) -> Option<&Socket> {
     shared.sockets.get(number).or_else(|| any_socket(shared))
 }
 
-/// From one queue of the device to the peers.
-pub(super) fn carry_out(shared: &Shared, number: usize) {
-    let (Some(queue), Some(socket)) = (shared.queues.get(number), socket_of(shared, number)) else { return };
-    let seal = |buffer: &mut [u8], length, outgoing: &mut Outgoing| seal(shared, buffer, length, outgoing);
-    if let Err(error) = carry(&shared.stop, queue, socket, seal) {
-        shared.give_up(&error);
-    }
-}
-
 /// From one queue of the device by which clients cross to the peers.
 pub(super) fn carry_across(shared: &Shared, number: usize) {
     let mut around = Vec::with_capacity(LARGEST);
@@ -79,32 +69,56 @@ pub(super) fn carry(
     socket: &Socket,
     mut seal: impl FnMut(&mut [u8], usize, &mut Outgoing),
 ) -> io::Result<()> {
-    let mut buffer = vec![0; HEADER + LINK + LONGEST + SLACK];
-    let mut outgoing = Outgoing::default();
-    loop {
-        match queue.read(&mut buffer[..HEADER + LINK + LONGEST])? {
-            Some(length) => {
-                seal(&mut buffer, length, &mut outgoing);
-                if !outgoing.is_full() {
-                    continue;
-                }
-                outgoing.flush(socket);
-                if has_ended(stop, Duration::ZERO) {
-                    return Ok(());
-                }
-            }
-            None => {
-                outgoing.flush(socket);
-                if !wait(stop, queue) {
-                    return Ok(());
-                }
-            }
+    let mut outbound = Outbound::default();
+    while wait(stop, queue) {
+        outbound.gather(queue, &mut seal)?;
+        outbound.outgoing.flush(socket);
+    }
+    Ok(())
+}
+
+/// Packets of a queue on their way to the peers.
+pub(super) struct Outbound {
+    buffer: Vec<u8>,
+    pub(super) outgoing: Outgoing,
+}
+
+impl Default for Outbound {
+    fn default() -> Self {
+        Self { buffer: vec![0; HEADER + LINK + LONGEST + SLACK], outgoing: Outgoing::default() }
+    }
+}
+
+/// What was read of a queue in one turn.
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub(super) packets: usize,
+    pub(super) bytes: usize,
+}
+
+impl Outbound {
+    /// Packets of one turn at most: those that are for nobody fill nothing.
+    pub(super) const PACKETS: usize = 256;
+
+    /// Has `seal` make datagrams of what the queue has, until it has no more or they are to be sent.
+    pub(super) fn gather(
+        &mut self,
+        queue: &Queue,
+        mut seal: impl FnMut(&mut [u8], usize, &mut Outgoing),
+    ) -> io::Result<Gathered> {
+        let mut read = Gathered::default();
+        while read.packets < Self::PACKETS && !self.outgoing.is_full() {
+            let Some(length) = queue.read(&mut self.buffer[..HEADER + LINK + LONGEST])? else { break };
+            seal(&mut self.buffer, length, &mut self.outgoing);
+            read.packets += 1;
+            read.bytes += length;
         }
+        Ok(read)
     }
 }
 
 /// Encrypts what the device has handed over, for whoever owns its destination; for nobody it is dropped.
-fn seal(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut Outgoing) {
+pub(super) fn seal(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut Outgoing) {
     let destination = buffer.get(HEADER..length).and_then(addresses).map(|(_, destination)| destination);
     let remotes = shared.remotes();
     let owner = destination.and_then(|destination| remotes.owners.of(destination));
@@ -137,35 +151,6 @@ fn seal_client(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut
             outgoing.add(length, to);
         }
     });
-}
-
-/// From one socket to the device.
-pub(super) fn carry_in(shared: &Shared, number: usize) {
-    let Some(socket) = shared.sockets.get(number) else { return };
-    let Some(queue) = shared.queues.get(number).or_else(|| shared.queues.first()) else { return };
-    let ingress = shared.ingress.get(number).or_else(|| shared.ingress.first());
-    let mut incoming = Incoming::default();
-    let mut inbox = Inbox::new(queue, ingress);
-    loop {
-        match incoming.receive(socket) {
-            Ok(true) => {
-                let remotes = shared.remotes();
-                for (from, bytes, segment) in incoming.messages() {
-                    inbox.take(shared, &remotes, socket, from, bytes.chunks(segment));
-                }
-                inbox.deliver();
-                if has_ended(&shared.stop, Duration::ZERO) {
-                    return;
-                }
-            }
-            Ok(false) => {
-                if !wait(&shared.stop, socket) {
-                    return;
-                }
-            }
-            Err(error) => return shared.give_up(&error),
-        }
-    }
 }
 
 /// Begins a session.

@@ -2,6 +2,36 @@
 
 /// Adds bytes of a packet to a sum. Only the last piece of several may be of odd length.
 pub fn sum(bytes: &[u8], start: u64) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if bytes.len() >= 128 && is_x86_feature_detected!("avx2") {
+        let (vectors, rest) = bytes.as_chunks();
+        // SAFETY: the processor has AVX2.
+        return sum_words(rest, start + unsafe { sum_vectors(vectors) });
+    }
+    sum_words(bytes, start)
+}
+
+/// Adds halves of words in lanes of a whole one, where no carry is lost.
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2")]
+fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
+    use std::arch::x86_64::{
+        _mm256_add_epi64, _mm256_and_si256, _mm256_extract_epi64, _mm256_loadu_si256, _mm256_set1_epi64x,
+        _mm256_srli_epi64,
+    };
+    let (half, mut low, mut high) = (_mm256_set1_epi64x(0xffff_ffff), _mm256_set1_epi64x(0), _mm256_set1_epi64x(0));
+    for vector in vectors {
+        // SAFETY: it reads these 32 bytes, however they are aligned.
+        let words = unsafe { _mm256_loadu_si256(vector.as_ptr().cast()) };
+        low = _mm256_add_epi64(low, _mm256_and_si256(words, half));
+        high = _mm256_add_epi64(high, _mm256_srli_epi64::<32>(words));
+    }
+    let all = _mm256_add_epi64(low, high);
+    let first = _mm256_extract_epi64::<0>(all) + _mm256_extract_epi64::<1>(all);
+    (first + _mm256_extract_epi64::<2>(all) + _mm256_extract_epi64::<3>(all)) as u64
+}
+
+fn sum_words(bytes: &[u8], start: u64) -> u64 {
     // What is linked for size has no loop widened for it: so the words are the widest there are, and four are added in a turn.
     let (blocks, rest) = bytes.as_chunks::<64>();
     let (mut wide, mut carries) = (0u128, 0u64);
@@ -62,7 +92,9 @@ mod tests {
     #[test]
     fn no_carry_is_lost_in_the_longest_packet() {
         let bytes = [0xff; 65_535];
-        assert_eq!(u16::from_be_bytes(finish(sum(&bytes, 0), false)), reference(&bytes));
+        for sum in [sum, sum_words] {
+            assert_eq!(u16::from_be_bytes(finish(sum(&bytes, 0), false)), reference(&bytes));
+        }
     }
 
     #[test]
@@ -70,7 +102,9 @@ mod tests {
         let bytes: Vec<u8> = (1..=255).rev().cycle().take(1500).collect();
         for length in 0..=bytes.len() {
             let bytes = &bytes[..length];
-            assert_eq!(u16::from_be_bytes(finish(sum(bytes, 0), false)), reference(bytes), "{length}");
+            for sum in [sum, sum_words] {
+                assert_eq!(u16::from_be_bytes(finish(sum(bytes, 0), false)), reference(bytes), "{length}");
+            }
         }
     }
 
