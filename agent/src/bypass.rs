@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::shim::frame::{HEADER, Kind};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::{Errno, retry_on_intr};
+use rustix::io::Errno;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
@@ -163,37 +162,9 @@ impl Output {
 
     async fn copy(&mut self, buffer: &mut [u8], to: Option<&File>) -> io::Result<usize> {
         let count = self.0.read(buffer).await?;
-        to.map_or(Ok(()), |file| write_all(file, &buffer[..count]))?;
+        to.map_or(Ok(()), |file| crate::blocking::write_all(file, &buffer[..count]))?;
         Ok(count)
     }
-}
-
-/// Reads or writes, and waits until that can be done. Whoever shares a pipe or a terminal may have made it non-blocking for all (open(2)).
-///
-/// # Errors
-/// Those of `transfer`, but for EAGAIN and EINTR.
-pub fn blocking<T>(file: &File, ready: PollFlags, mut transfer: impl FnMut() -> Result<T, Errno>) -> io::Result<T> {
-    loop {
-        match transfer() {
-            Err(Errno::INTR) => {}
-            Err(Errno::AGAIN) => drop(retry_on_intr(|| poll(&mut [PollFd::new(file, ready)], None))?),
-            done => return Ok(done?),
-        }
-    }
-}
-
-/// Writes all of it, [`blocking`].
-///
-/// # Errors
-/// Those of write(2).
-pub fn write_all(file: &File, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match blocking(file, PollFlags::OUT, || rustix::io::write(file, bytes))? {
-            0 => return Err(io::ErrorKind::WriteZero.into()),
-            count => bytes = &bytes[count..],
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

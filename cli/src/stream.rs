@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use agent::bypass;
+use agent::{blocking, bypass};
 use api::node::{StreamOutput, TerminalSize, stream_output::Output};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
@@ -158,7 +158,7 @@ impl Sink {
     async fn show(self, first: Option<bypass::Output>, mut rest: Streaming<StreamOutput>) -> Result<End> {
         let error = |source| Error::Terminal { action: "write the container's output", source };
         let (stdout, stderr) = (self.stdout.as_ref(), self.stderr.as_ref());
-        let write = |file: Option<&File>, bytes: &[u8]| file.map_or(Ok(()), |file| bypass::write_all(file, bytes));
+        let write = |file: Option<&File>, bytes: &[u8]| file.map_or(Ok(()), |file| blocking::write_all(file, bytes));
         if let Some(first) = first {
             first.follow(stdout, stderr).await.map_err(error)?;
         }
@@ -223,7 +223,7 @@ fn feed_pipe<T: Send + 'static>(joined: mpsc::WeakSender<T>, mut pipe: File) {
 fn read_some(file: &File) -> Option<Bytes> {
     // Not cleared before: that would cost as much as the reading.
     let mut buffer = Vec::with_capacity(CHUNK);
-    bypass::blocking(file, PollFlags::IN, || read(file, spare_capacity(&mut buffer)))
+    blocking::transfer(file, PollFlags::IN, || read(file, spare_capacity(&mut buffer)))
         .ok()
         .filter(|length| *length > 0)?;
     // A key that is typed is not worth so large a piece of memory.
