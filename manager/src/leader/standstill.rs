@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use model::{NodeId, NodeState};
+use model::{Node, NodeId, NodeState};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-use crate::orchestrator::lost::needs_no_daemon;
+use crate::orchestrator::lost::minds_a_standstill;
 use crate::store::Store;
 
 /// How long a kernel may take to answer; tasks of a manager whose machine is gone move so much later.
@@ -45,13 +45,14 @@ impl Knocks {
         Some(self.open.keys().copied().collect())
     }
 
-    /// Managers with tasks that Raft does not hear; or does again, while their agents have yet to find the leader.
+    /// Managers whose tasks could move, and that Raft does not hear; or does again, while their agents have yet to find the leader.
     fn suspects(&self, store: &Store) -> BTreeMap<NodeId, SocketAddr> {
         let state = store.snapshot();
         let is_down = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Down);
         let silent = store.unreachable().into_iter().chain(self.open.keys().copied().filter(is_down));
-        let address = |node| Some((node, state.nodes.get(&node)?.manager.as_ref()?.address.parse().ok()?));
-        silent.filter(|node| state.tasks_on(*node).any(|task| needs_no_daemon(task))).filter_map(address).collect()
+        let address = |node: &Node| Some((node.id, node.manager.as_ref()?.address.parse().ok()?));
+        let silent = silent.filter_map(|node| state.nodes.get(&node));
+        silent.filter(|node| minds_a_standstill(&state, node)).filter_map(address).collect()
     }
 }
 

@@ -109,8 +109,13 @@ fn many(state: &State, liveness: &Liveness, now: Duration) -> Option<Reason> {
 }
 
 /// Whether a task does what it is to do without its daemon: one with a lease is ended by its shim.
-pub fn needs_no_daemon(task: &Task) -> bool {
+fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fence.is_none()
+}
+
+/// Whether it makes a difference to any task of this node that its daemon only stands still.
+pub fn minds_a_standstill(state: &State, node: &Node) -> bool {
+    state.tasks_on(node.id).any(|task| needs_no_daemon(task) && may_be_given_up(state, node, task))
 }
 
 /// A task that is pinned to the node waits for it, unless it is to end anyway.
@@ -169,6 +174,7 @@ mod tests {
         for (nodes, pinned) in [(1, false), (2, true)] {
             let mut world = down(nodes, pinned);
             let before = world.task("web");
+            assert_eq!(minds_a_standstill(&world.state, &world.state.nodes[&node(1)]), !pinned);
             world.settle();
             assert_eq!(world.task("web"), before);
         }

@@ -2,7 +2,6 @@
 //! decision has to look at everything.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::{ConfigId, NetworkId, NodeId, Place, PublishMode, SecretId, Service, ServiceId, Task, TaskId};
@@ -25,8 +24,21 @@ pub struct Index {
     /// Services whose tasks move to nodes that have less to do.
     pub rebalancing: OrdSet<ServiceId>,
     pub networks_by_name: OrdMap<String, NetworkId>,
-    pub secrets_by_name: OrdMap<Arc<str>, SecretId>,
-    pub configs_by_name: OrdMap<Arc<str>, ConfigId>,
+    pub secrets_by_name: OrdMap<NameKey, SecretId>,
+    pub configs_by_name: OrdMap<NameKey, ConfigId>,
+}
+
+/// Stands for a name where there may be very many: half of its SHA-256. Each change copies a path of the tree, and names in that would be
+/// as many places in memory to visit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NameKey(u128);
+
+impl NameKey {
+    pub fn of(name: &str) -> Self {
+        let mut half = [0; 16];
+        half.copy_from_slice(&ring::digest::digest(&ring::digest::SHA256, name.as_bytes()).as_ref()[..16]);
+        Self(u128::from_le_bytes(half))
+    }
 }
 
 /// The tasks on a node.

@@ -38,10 +38,10 @@ fn indexes(state: &State) -> Result<(), String> {
         names(&network.spec.name, state.index.networks_by_name.get(&network.spec.name) == Some(&network.id))?;
     }
     for secret in state.secrets.values().filter(|secret| !secret.superseded) {
-        names(&secret.spec.name, state.index.secrets_by_name.get(secret.spec.name.as_str()) == Some(&secret.id))?;
+        names(&secret.spec.name, state.secret_named(&secret.spec.name) == Some(secret))?;
     }
     for config in state.configs.values().filter(|config| !config.superseded) {
-        names(&config.spec.name, state.index.configs_by_name.get(config.spec.name.as_str()) == Some(&config.id))?;
+        names(&config.spec.name, state.config_named(&config.spec.name) == Some(config))?;
     }
     let lengths = [
         (state.services.len(), state.index.services_by_name.len()),

@@ -86,7 +86,7 @@ pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Times
                 (
                     "secret",
                     id.to_string(),
-                    renewed(found, |name| (before.secret_named(name), after.secret_named(name)).into()),
+                    renewed(found, before, after, |state, name| state.secret_named(name).is_some()),
                 )
             }
             Event::Config(id) => {
@@ -95,7 +95,7 @@ pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Times
                 (
                     "config",
                     id.to_string(),
-                    renewed(found, |name| (before.config_named(name), after.config_named(name)).into()),
+                    renewed(found, before, after, |state, name| state.config_named(name).is_some()),
                 )
             }
         };
@@ -117,21 +117,12 @@ fn plain<T: PartialEq>(old: Option<T>, new: Option<T>, name: impl Fn(&T) -> Stri
     Some((action, name(&object), Changes::default()))
 }
 
-/// Whether a name was there before, and is there after.
-struct Named(bool, bool);
-
-impl<T> From<(Option<&T>, Option<&T>)> for Named {
-    fn from((before, after): (Option<&T>, Option<&T>)) -> Self {
-        Self(before.is_some(), after.is_some())
-    }
-}
-
 /// A secret or config with other content is another object under the same name: that is one update.
-fn renewed(found: Found, named: impl Fn(&str) -> Named) -> Found {
+fn renewed(found: Found, before: &State, after: &State, has: impl Fn(&State, &str) -> bool) -> Found {
     let (action, name, changes) = found?;
-    match (action, named(&name)) {
-        ("create", Named(true, _)) => Some(("update", name, changes)),
-        ("remove", Named(_, true)) => None,
+    match action {
+        "create" if has(before, &name) => Some(("update", name, changes)),
+        "remove" if has(after, &name) => None,
         _ => Some((action, name, changes)),
     }
 }

@@ -25,7 +25,7 @@ use model::{
 pub use apply::{BRIDGE, Refusal, StackChanges, apply, changed_services, successor};
 pub use command::{ApplyStack, Command, Entry, IntentAction, OpenCluster, Recreate, Refound};
 pub use ids::IdSource;
-use index::Index;
+use index::{Index, NameKey};
 pub use index::{Load, answers_everywhere};
 pub use journal::Journal;
 pub use requests::Requests;
@@ -180,12 +180,12 @@ impl State {
 
     /// The secret of this name.
     pub fn secret_named(&self, name: &str) -> Option<&Secret> {
-        self.secrets.get(self.index.secrets_by_name.get(name)?).map(Arc::as_ref)
+        self.secrets.get(self.index.secrets_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
     }
 
     /// The config of this name.
     pub fn config_named(&self, name: &str) -> Option<&Config> {
-        self.configs.get(self.index.configs_by_name.get(name)?).map(Arc::as_ref)
+        self.configs.get(self.index.configs_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
     }
 
     /// The services of a stack, in the order of their keys.
@@ -273,32 +273,34 @@ impl State {
     }
 
     fn put_secret(&mut self, secret: Secret) {
+        let name = NameKey::of(&secret.spec.name);
         if !secret.superseded {
-            self.index.secrets_by_name.insert(secret.spec.name.as_str().into(), secret.id);
-        } else if self.index.secrets_by_name.get(secret.spec.name.as_str()) == Some(&secret.id) {
-            self.index.secrets_by_name.remove(secret.spec.name.as_str());
+            self.index.secrets_by_name.insert(name, secret.id);
+        } else if self.index.secrets_by_name.get(&name) == Some(&secret.id) {
+            self.index.secrets_by_name.remove(&name);
         }
         self.secrets.insert(secret.id, Arc::new(secret));
     }
 
     fn drop_secret(&mut self, id: SecretId) {
         if let Some(secret) = self.secrets.remove(&id).filter(|secret| !secret.superseded) {
-            self.index.secrets_by_name.remove(secret.spec.name.as_str());
+            self.index.secrets_by_name.remove(&NameKey::of(&secret.spec.name));
         }
     }
 
     fn put_config(&mut self, config: Config) {
+        let name = NameKey::of(&config.spec.name);
         if !config.superseded {
-            self.index.configs_by_name.insert(config.spec.name.as_str().into(), config.id);
-        } else if self.index.configs_by_name.get(config.spec.name.as_str()) == Some(&config.id) {
-            self.index.configs_by_name.remove(config.spec.name.as_str());
+            self.index.configs_by_name.insert(name, config.id);
+        } else if self.index.configs_by_name.get(&name) == Some(&config.id) {
+            self.index.configs_by_name.remove(&name);
         }
         self.configs.insert(config.id, Arc::new(config));
     }
 
     fn drop_config(&mut self, id: ConfigId) {
         if let Some(config) = self.configs.remove(&id).filter(|config| !config.superseded) {
-            self.index.configs_by_name.remove(config.spec.name.as_str());
+            self.index.configs_by_name.remove(&NameKey::of(&config.spec.name));
         }
     }
 }

@@ -4,23 +4,21 @@ use std::sync::Arc;
 
 /// How many are kept.
 pub const KEPT: usize = 1000;
-/// So many make a page. Adding one copies the last page, and beginning a page the list of them.
-const PAGE: usize = 16;
 
-/// The newest [`KEPT`].
+/// The newest [`KEPT`], of which `PAGE` make a page. Adding one copies the last page, and beginning a page the list of them.
 #[derive(Debug, Clone)]
-pub struct Recent<T> {
+pub struct Recent<T, const PAGE: usize = 16> {
     full: Arc<Vec<Arc<[T]>>>,
     last: Arc<[T]>,
 }
 
-impl<T> Default for Recent<T> {
+impl<T, const PAGE: usize> Default for Recent<T, PAGE> {
     fn default() -> Self {
         Self { full: Arc::default(), last: Arc::default() }
     }
 }
 
-impl<T: Clone> Recent<T> {
+impl<T: Clone, const PAGE: usize> Recent<T, PAGE> {
     /// One more; the oldest goes.
     pub fn add(&mut self, item: T) {
         self.last = self.last.iter().cloned().chain([item]).collect();
@@ -34,7 +32,7 @@ impl<T: Clone> Recent<T> {
     }
 }
 
-impl<T> Recent<T> {
+impl<T, const PAGE: usize> Recent<T, PAGE> {
     /// All of them, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         let forgotten = (self.full.len() * PAGE + self.last.len()).saturating_sub(KEPT);
@@ -42,16 +40,21 @@ impl<T> Recent<T> {
     }
 }
 
-impl<T: PartialEq> Recent<T> {
+impl<const PAGE: usize> Recent<u64, PAGE> {
     /// Whether it is among them.
-    pub fn contains(&self, item: &T) -> bool {
-        // Whole pages are searched many times as fast, but the first may have what is forgotten.
-        self.full.iter().chain([&self.last]).any(|page| page.contains(item)) && self.iter().any(|kept| kept == item)
+    pub fn contains(&self, number: u64) -> bool {
+        // Said so, four are compared in a turn however small the program is built. The first page may have what is forgotten.
+        let is_on = |page: &Arc<[u64]>| {
+            let (fours, rest) = page.as_chunks();
+            fours.iter().any(|&[a, b, c, d]| a == number || b == number || c == number || d == number)
+                || rest.contains(&number)
+        };
+        self.full.iter().chain([&self.last]).any(is_on) && self.iter().any(|kept| *kept == number)
     }
 }
 
 /// Where pages begin depends on when a state was restored, and means nothing.
-impl<T: PartialEq> PartialEq for Recent<T> {
+impl<T: PartialEq, const PAGE: usize> PartialEq for Recent<T, PAGE> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
@@ -63,7 +66,8 @@ mod tests {
 
     #[test]
     fn exactly_the_newest_are_there_and_a_copy_stays_as_it_was() {
-        let mut recent = Recent::default();
+        const PAGE: usize = 16;
+        let mut recent = Recent::<usize, PAGE>::default();
         for count in 0..KEPT + 4 * PAGE {
             let before = recent.clone();
             recent.add(count);

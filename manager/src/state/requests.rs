@@ -4,7 +4,7 @@ use super::recent::Recent;
 
 /// The newest requests, by their numbers. Who asks again does so within seconds.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Requests(Recent<u64>);
+pub struct Requests(Recent<u64, 64>);
 
 impl Requests {
     /// Remembers one that is not known yet; the oldest is forgotten. 0 is no request.
@@ -16,7 +16,7 @@ impl Requests {
 
     /// Whether it has changed the state.
     pub fn has(&self, number: u64) -> bool {
-        number != 0 && self.0.contains(&number)
+        number != 0 && self.0.contains(number)
     }
 
     /// All of them, the oldest first.
@@ -36,5 +36,6 @@ mod tests {
         (0..=KEPT as u64 + 1).for_each(|number| requests.add(number));
         assert!(!requests.has(0) && !requests.has(1) && requests.has(2) && requests.has(KEPT as u64 + 1));
         assert_eq!(requests.numbers().count(), KEPT);
+        assert!(requests.numbers().all(|number| requests.has(number)));
     }
 }
