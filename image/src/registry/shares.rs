@@ -48,6 +48,8 @@ struct Pace {
     /// How many shares those ahead have lacked or given too slowly, and how many in a row.
     lacked: usize,
     misses: usize,
+    /// How many they were asked for.
+    asked: usize,
     /// How many they have given slowly, whatever the reason.
     slow: usize,
     /// Whether the next one is to come from who has all of the layer.
@@ -62,15 +64,31 @@ impl Pace {
         self.lacked.checked_rem(ahead).filter(|_| self.misses < MISSES)
     }
 
+    /// Whether the nearest node, which was passed over, is asked for the next share all the same. It may only have begun later, and two that
+    /// take from one node have half of its line each. Ever more seldom: what it lacks comes from who has all.
+    fn looks_back(&mut self, turn: usize) -> bool {
+        self.asked += 1;
+        turn > 0 && self.asked > 2 && self.asked.is_power_of_two()
+    }
+
+    /// Notes how long it took for that share, if it gave it.
+    fn looked_back(&mut self, took: Option<Duration>) {
+        if took.is_some_and(|took| !self.is_too_slow(took)) {
+            (self.lacked, self.misses) = (0, 0);
+        }
+    }
+
+    fn is_too_slow(&self, took: Duration) -> bool {
+        took >= SLOW && self.whole.is_some_and(|whole| took > whole * FASTER)
+    }
+
     /// Notes how long a node ahead took for a share, if it gave it.
     fn ahead(&mut self, took: Option<Duration>) {
-        let slow = took.filter(|took| *took >= SLOW);
-        if slow.is_some() {
+        if took.is_some_and(|took| took >= SLOW) {
             self.is_compared |= self.slow.is_multiple_of(COMPARED);
             self.slow += 1;
         }
-        let is_too_slow = slow.zip(self.whole).is_some_and(|(took, whole)| took > whole * FASTER);
-        if took.is_none() || is_too_slow {
+        if took.is_none_or(|took| self.is_too_slow(took)) {
             self.lacked += 1;
             self.misses += 1;
         } else {
@@ -111,11 +129,13 @@ impl Shares<'_> {
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node ahead that is asked next.
-    fn ahead(&self) -> Option<&Arc<Repository>> {
+    /// The node ahead that is asked next, and whether that is a [look back](Pace::looks_back).
+    fn ahead(&self) -> Option<(&Arc<Repository>, bool)> {
         let reached: Vec<_> = self.sources.ahead.iter().filter(|node| !node.is_left_alone()).collect();
-        let turn = self.pace().turn(reached.len())?;
-        reached.get(turn).copied()
+        let mut pace = self.pace();
+        let turn = pace.turn(reached.len())?;
+        let looks_back = pace.looks_back(turn);
+        Some((reached.get(if looks_back { 0 } else { turn })?, looks_back))
     }
 
     /// One share, from the next who may have it if one does not give it. None where there is only one who can be asked.
@@ -128,10 +148,14 @@ impl Shares<'_> {
             return Err(failure);
         }
         let is_compared = std::mem::take(&mut self.pace().is_compared);
-        if let Some(ahead) = ahead.filter(|_| !is_compared) {
+        if let Some((ahead, looks_back)) = ahead.filter(|_| !is_compared) {
             let begun = Instant::now();
             let given = self.given_by(ahead, first, length).await;
-            self.pace().ahead(given.is_ok().then(|| begun.elapsed()));
+            let took = given.is_ok().then(|| begun.elapsed());
+            match looks_back {
+                true => self.pace().looked_back(took),
+                false => self.pace().ahead(took),
+            }
             match given {
                 Ok(share) => return Ok(share),
                 Err(error) => {
@@ -220,6 +244,21 @@ mod tests {
         assert_eq!(pace.turn(2), Some(1), "the next one may be faster");
         (1..MISSES).for_each(|_| pace.ahead(took(9)));
         assert_eq!(pace.turn(2), None);
+    }
+
+    #[test]
+    fn the_nearest_node_gets_its_turn_back_when_it_has_begun() {
+        let mut pace = Pace { whole: Some(SLOW), ..Pace::default() };
+        assert!(!pace.looks_back(0));
+        pace.ahead(None);
+        let looks: Vec<usize> = (2..50).filter(|_| pace.looks_back(1)).collect();
+        assert_eq!(looks, [4, 8, 16, 32]);
+        for in_vain in [None, None, None, Some(SLOW * (FASTER + 1))] {
+            pace.looked_back(in_vain);
+            assert_eq!(pace.turn(2), Some(1));
+        }
+        pace.looked_back(Some(SLOW));
+        assert_eq!(pace.turn(2), Some(0));
     }
 
     #[test]
