@@ -184,7 +184,7 @@ impl<'a> Unpacking<'a> {
             return set_opaque(parent).map_err(|error| failed(entry, error));
         }
         if name.starts_with(WHITEOUT_META) {
-            // AUFS's own bookkeeping, which the layer format rooms and Docker passes over.
+            // AUFS's own bookkeeping, which the layer format reserves and Docker passes over.
             return Ok(());
         }
         let hidden = &name[WHITEOUT.len()..];
