@@ -87,7 +87,7 @@ impl Loaded {
         Self {
             current: true,
             tables: tables.collect(),
-            guards: FlowGuards::of(plan),
+            guards: before.map_or_else(|| FlowGuards::of(plan), |before| before.guards.then(plan)),
             takes_ports: join::takes_ports(plan),
             chains: before.map(|before| before.chains.clone()).unwrap_or_default(),
             generation: None,
@@ -408,7 +408,7 @@ impl Network {
         let gone = loaded.as_ref().map(|known| known.guards.gone(&wanted.guards)).unwrap_or_default();
         let (known, commits) = (before.and_then(|before| before.generation), nft::commits());
         let first = nft::generation()?;
-        let done = self.exchange(before, &mut wanted, &gone, report);
+        let done = self.exchange((before, known == Some(first)), &mut wanted, &gone, report);
         let ours = first.wrapping_add(nft::commits().wrapping_sub(commits));
         // Whoever else changed something in between may have changed this.
         let alone = known.map_or(report.table_replaced, |known| known == first) && nft::generation()? == ours;
@@ -421,9 +421,10 @@ impl Network {
         done
     }
 
+    /// `untouched`: nobody else has changed any table since the kernel was told what it was before.
     fn exchange(
         &self,
-        before: Option<&Loaded>,
+        (before, untouched): (Option<&Loaded>, bool),
         wanted: &mut Loaded,
         gone: &BTreeSet<IpAddr>,
         report: &mut Report,
@@ -438,7 +439,8 @@ impl Network {
         let next = &*wanted;
         let changed = before.and_then(|before| before.changes(next));
         if changed.is_none_or(|changes| nft::change(changes).is_err()) {
-            nft::replace(wanted.rulesets())?;
+            let known = |sight| before.filter(|_| untouched)?.tables.get(sight);
+            nft::replace(&next.tables.iter().map(|(sight, ruleset)| (known(sight), ruleset)).collect::<Vec<_>>())?;
             report.table_replaced = true;
             let chains = |ruleset: &Ruleset| Ok((ruleset.sight, nft::chains(ruleset.sight, &ruleset.table)?));
             let told = wanted.rulesets().map(chains).collect::<Result<_, Error>>()?;

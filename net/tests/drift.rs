@@ -62,6 +62,11 @@ fn what_is_removed_by_hand_is_named_and_comes_back() {
         (format!("nft add element ip {table} members {{ 10.9.9.9 }}"), Part::Filter, "1 strange"),
         (format!("nft insert rule ip {table} forward accept"), Part::Filter, "chain forward"),
         (format!("nft flush chain ip {table} antispoof"), Part::Filter, "chain antispoof"),
+        (
+            format!("nft 'flush chain ip {table} input; delete chain ip {table} input; add chain ip {table} input'"),
+            Part::Filter,
+            "chain input",
+        ),
         (format!("ip link delete {device}"), Part::Device, "is gone"),
         (format!("ip link set {device} down"), Part::Device, "switched off"),
         ("ip route delete 10.1.0.5".into(), Part::Route, "10.1.0.5"),

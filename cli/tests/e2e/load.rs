@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -132,11 +132,16 @@ fn note(tally: &Mutex<Tally>, begin: Instant, answer: Result<bool, (Lost, bool)>
 
 /// Asks on the connection, or on a new one; with the failure, whether a part of an answer had come.
 async fn ask(tally: &Mutex<Tally>, kept: Option<Connection>, target: SocketAddr) -> Result<Connection, (Lost, bool)> {
+    let begin = Instant::now();
+    let lost = |connected, failed: String| {
+        let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        Lost { connected, reason: format!("{target}, after {:?}, at @{}: {failed}", begin.elapsed(), at.as_secs_f64()) }
+    };
     let (mut stream, connected) = match kept {
         Some(kept) => kept,
         None => match tokio::time::timeout(PATIENCE, TcpStream::connect(target)).await {
             Ok(Ok(stream)) => (stream, Instant::now()),
-            failed => return Err((Lost { connected: None, reason: format!("{target}: {failed:?}") }, false)),
+            failed => return Err((lost(None, format!("{failed:?}")), false)),
         },
     };
     let mut heard = Vec::new();
@@ -157,8 +162,6 @@ async fn ask(tally: &Mutex<Tally>, kept: Option<Connection>, target: SocketAddr)
     }
     match answered {
         Ok(Ok(())) => Ok((stream, connected)),
-        failed => {
-            Err((Lost { connected: Some(connected), reason: format!("{target}: {failed:?}") }, !heard.is_empty()))
-        }
+        failed => Err((lost(Some(connected), format!("{failed:?}")), !heard.is_empty())),
     }
 }

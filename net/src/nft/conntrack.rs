@@ -1,7 +1,6 @@
 //! The kernel's connection table: deleting entries (`linux/netfilter/nfnetlink_conntrack.h`).
 
 use std::net::{IpAddr, SocketAddr};
-use std::ops::RangeInclusive;
 
 use model::Protocol;
 
@@ -10,7 +9,7 @@ use crate::Error;
 use crate::netlink::message::{Batch, NLM_F_ACK, NLM_F_DUMP, attribute};
 use crate::netlink::socket::Netlink;
 use crate::plan::Family;
-use crate::ruleset::{Flow, Sight};
+use crate::ruleset::{Flow, Sight, Stage};
 
 /// `NFNL_SUBSYS_CTNETLINK << 8`.
 const SUBSYSTEM: u16 = 1 << 8;
@@ -26,10 +25,10 @@ const ID: u16 = 12;
 const ZONE: u16 = 18;
 /// `IPS_SEEN_REPLY`: packets have gone both ways.
 const ANSWERED: u8 = 1 << 1;
-/// `CTA_PROTOINFO_TCP`, and what its state is while nobody ends the connection: `TCP_CONNTRACK_ESTABLISHED`.
-const TCP: (u16, RangeInclusive<u8>) = (1, 3..=3);
-/// `CTA_PROTOINFO_SCTP`, and the same from `SCTP_CONNTRACK_COOKIE_WAIT` to `SCTP_CONNTRACK_ESTABLISHED`.
-const SCTP: (u16, RangeInclusive<u8>) = (3, 2..=4);
+/// `CTA_PROTOINFO_TCP`.
+const TCP: u16 = 1;
+/// `CTA_PROTOINFO_SCTP`.
+const SCTP: u16 = 3;
 
 /// What names an entry to the kernel.
 struct Entry {
@@ -54,7 +53,7 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
             let Some(attributes) = payload.get(4..) else { return };
             let Some(flow) = flow(attributes).filter(|flow| is_stale(*flow)) else { return };
             let Some(original) = attribute(attributes, TUPLE_ORIG) else { return };
-            if flow.protocol == Protocol::Tcp && flow.answered {
+            if flow.protocol == Protocol::Tcp && flow.stage == Stage::Stands {
                 standing.extend(client(original).map(|client| (client, SocketAddr::new(flow.destination, flow.port))));
             }
             let own = |kind| attribute(attributes, kind).map(<[u8]>::to_vec);
@@ -95,12 +94,17 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
     let transport = attribute(original, TUPLE_PROTO)?;
     let answered = attribute(attributes, STATUS).and_then(|status| status.last()).is_none_or(|b| b & ANSWERED != 0);
     let state = |of| attribute(attribute(attribute(attributes, PROTOCOL_INFO)?, of)?, 1)?.first().copied();
-    let stands = |(of, states): (u16, RangeInclusive<u8>)| state(of).is_some_and(|state| states.contains(&state));
     let protocol = match i32::from(*attribute(transport, 1)?.first()?) {
         libc::IPPROTO_UDP => Protocol::Udp,
-        libc::IPPROTO_TCP if !answered || stands(TCP) => Protocol::Tcp,
-        libc::IPPROTO_SCTP if !answered || stands(SCTP) => Protocol::Sctp,
+        libc::IPPROTO_TCP => Protocol::Tcp,
+        libc::IPPROTO_SCTP => Protocol::Sctp,
         _ => return None,
+    };
+    let stage = match protocol {
+        _ if !answered => Stage::Asks,
+        Protocol::Udp => Stage::Stands,
+        Protocol::Tcp => tcp_stage(state(TCP)?)?,
+        Protocol::Sctp => sctp_stage(state(SCTP)?)?,
     };
     Some(Flow {
         protocol,
@@ -108,8 +112,28 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
         port: be16(attribute(transport, 3)?)?,
         answerer: address(reply, 1)?,
         answer_port: be16(attribute(attribute(reply, TUPLE_PROTO)?, 2)?)?,
-        answered,
+        stage,
     })
+}
+
+/// Of `enum tcp_conntrack`. In `TIME_WAIT`, where most entries are, the next SYN begins anew.
+const fn tcp_stage(state: u8) -> Option<Stage> {
+    match state {
+        2..=3 => Some(Stage::Stands), // SYN_RECV, ESTABLISHED
+        4..=6 => Some(Stage::Closes), // FIN_WAIT, CLOSE_WAIT, LAST_ACK
+        8 => Some(Stage::Reset),      // CLOSE
+        _ => None,
+    }
+}
+
+/// Of `enum sctp_conntrack`.
+const fn sctp_stage(state: u8) -> Option<Stage> {
+    match state {
+        1 => Some(Stage::Reset),      // CLOSED
+        2..=4 => Some(Stage::Stands), // COOKIE_WAIT to ESTABLISHED
+        5..=7 => Some(Stage::Closes), // SHUTDOWN_SENT to SHUTDOWN_ACK_SENT
+        _ => None,
+    }
 }
 
 /// Who has begun a connection.

@@ -5,14 +5,18 @@ use std::net::IpAddr;
 use model::{IpSubnet, Protocol};
 
 use super::expression::rule_expressions;
+use super::listing::Names;
 use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, generic, number, word};
 use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE};
 use crate::plan::Family;
 use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type};
 
 const NEWCHAIN: u16 = SUBSYSTEM | 3;
+const DELCHAIN: u16 = SUBSYSTEM | 5;
 const NEWRULE: u16 = SUBSYSTEM | 6;
+const DELRULE: u16 = SUBSYSTEM | 8;
 const NEWSET: u16 = SUBSYSTEM | 9;
+const DELSET: u16 = SUBSYSTEM | 11;
 const NEWSETELEM: u16 = SUBSYSTEM | 12;
 const DELSETELEM: u16 = SUBSYSTEM | 14;
 
@@ -37,16 +41,53 @@ pub(super) const IFNAME_LEN: usize = 16;
 
 /// Adds a whole table; `flags` are more ones for the table itself.
 pub(super) fn table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
+    add_table(batch, ruleset, flags);
+    fill(batch, ruleset, &[]);
+}
+
+/// Makes a table that has these names the ruleset's, within the chains that it has and with the sets that are staying.
+pub(super) fn within(batch: &mut Batch, ruleset: &Ruleset, there: &Names, staying: &[SetDelta<'_>]) {
+    let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
+    add_table(batch, ruleset, 0);
+    batch.message(format!("flush table {table}"), DELRULE, 0, &header, |a| a.text(1, table));
+    for set in there.sets.iter().filter(|set| staying.iter().all(|stays| stays.set != *set)) {
+        batch.message(format!("delete set {set}"), DELSET, 0, &header, |a| {
+            a.text(1, table);
+            a.text(2, set);
+        });
+    }
+    staying.iter().for_each(|change| remove_elements(batch, &header, table, change));
+    for chain in there.chains.iter().filter(|name| ruleset.chains.iter().all(|chain| chain.name != **name)) {
+        batch.message(format!("delete chain {chain}"), DELCHAIN, 0, &header, |a| {
+            a.text(1, table);
+            a.text(3, chain);
+        });
+    }
+    fill(batch, ruleset, staying);
+}
+
+fn add_table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
+    let label = format!("add table {} {}", word(ruleset.sight), ruleset.table);
+    batch.message(label, NEWTABLE, NLM_F_CREATE | flags, &generic(number(ruleset.sight), 0), |a| {
+        a.text(TABLE_NAME, &ruleset.table);
+        a.be32(2, 0); // flags: not dormant, whatever it was
+    });
+}
+
+/// Adds chains, sets and rules. A chain that is there stays as it is.
+fn fill(batch: &mut Batch, ruleset: &Ruleset, staying: &[SetDelta<'_>]) {
     let (family, table) = (ruleset.sight.family(), ruleset.table.as_str());
     let header = generic(number(ruleset.sight), 0);
-    let label = format!("add table {} {table}", word(ruleset.sight));
-    batch.message(label, NEWTABLE, NLM_F_CREATE | flags, &header, |a| a.text(TABLE_NAME, table));
     // Verdict maps name chains, rules name sets: all chains, then all sets, then what refers to them.
     let comment = |name: &String, kind| ruleset.comments.get(name).map(|text| user_data(kind, text));
     for chain in &ruleset.chains {
         add_chain(batch, &header, table, chain, comment(&chain.name, CHAIN_COMMENT));
     }
     for (set, id) in ruleset.sets.iter().zip(1u32..) {
+        if let Some(change) = staying.iter().find(|change| change.set == set.name) {
+            add_elements(batch, &header, table, &set.name, &change.added);
+            continue;
+        }
         add_set(batch, &header, (family, table), (set, id), comment(&set.name, SET_COMMENT));
         let elements: Vec<&Element> = set.elements.iter().collect();
         add_elements(batch, &header, table, &set.name, &elements);
@@ -178,15 +219,18 @@ const fn width(family: Family, part: Type) -> u32 {
 pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<'_>]) {
     let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
     for change in changes {
-        for chunk in change.removed.chunks(CHUNK) {
-            let label = format!("delete elements of set {}", change.set);
-            batch.message(label, DELSETELEM, 0, &header, |a| {
-                a.text(1, table);
-                a.text(2, change.set);
-                a.nest(3, |a| chunk.iter().for_each(|element| a.nest(1, |a| add_key(a, element))));
-            });
-        }
+        remove_elements(batch, &header, table, change);
         add_elements(batch, &header, table, change.set, &change.added);
+    }
+}
+
+fn remove_elements(batch: &mut Batch, header: &[u8], table: &str, change: &SetDelta<'_>) {
+    for chunk in change.removed.chunks(CHUNK) {
+        batch.message(format!("delete elements of set {}", change.set), DELSETELEM, 0, header, |a| {
+            a.text(1, table);
+            a.text(2, change.set);
+            a.nest(3, |a| chunk.iter().for_each(|element| a.nest(1, |a| add_key(a, element))));
+        });
     }
 }
 

@@ -12,6 +12,7 @@ use crate::ruleset::{Ruleset, Set, Sight};
 const GETTABLE: u16 = super::SUBSYSTEM | 1;
 const GETCHAIN: u16 = super::SUBSYSTEM | 4;
 const GETRULE: u16 = super::SUBSYSTEM | 7;
+const GETSET: u16 = super::SUBSYSTEM | 10;
 const GETSETELEM: u16 = super::SUBSYSTEM | 13;
 
 /// The chains of a table, each with a digest of its hook and its rules. Each kernel tells rules in its own words: only what one
@@ -82,6 +83,28 @@ pub(crate) fn is_there(ruleset: &Ruleset) -> Result<bool, Error> {
     let name = |a: &mut Attributes| a.text(1, &ruleset.table);
     let asked = Netlink::netfilter()?.query("tables", GETTABLE, 0, &header, name, |_| {});
     Ok(absent(asked)?.is_some())
+}
+
+/// What the chains and sets of a table are called.
+pub(super) struct Names {
+    pub(super) chains: Vec<String>,
+    pub(super) sets: Vec<String>,
+}
+
+/// Those in the table of a ruleset's name; none if there is no such table.
+pub(super) fn names(ruleset: &Ruleset) -> Result<Names, Error> {
+    let socket = Netlink::netfilter()?;
+    let header = generic(number(ruleset.sight), 0);
+    let list = |what, kind, name| {
+        let mut names = Vec::new();
+        let each = |payload: &[u8]| {
+            let text = |kind| attribute(payload.get(4..)?, kind).map(read_text);
+            names.extend(text(name).filter(|_| text(1).as_ref() == Some(&ruleset.table)));
+        };
+        let listed = socket.query(what, kind, NLM_F_DUMP, &header, |_| {}, each);
+        listed.map(|()| names)
+    };
+    Ok(Names { chains: list("chains", GETCHAIN, 3)?, sets: list("sets", GETSET, 2)? })
 }
 
 /// The chains of a table; none if there is no such table.

@@ -1,6 +1,6 @@
 //! nf_tables and the connection table over netlink.
 //!
-//! [`replace`] swaps this node's whole table in one transaction: packets see the old table or the new one, established
+//! [`replace`] swaps all rules of this node's table in one transaction: at each hook a packet meets the old ones or the new ones, established
 //! connections keep their translation. [`open_passage`] lets forwarded packets through the tables of
 //! others that would drop them. [`cut_stale_flows`] deletes entries that lead to backends which are gone. [`Listing`] is what the
 //! kernel has of a table, to be compared with what it was told.
@@ -67,9 +67,29 @@ const fn generic(family: u8, resource: u16) -> [u8; 4] {
     [family, 0, resource[0], resource[1]]
 }
 
-/// Puts tables in the place of those of the same name and family, where there are, in one transaction, in the calling
-/// thread's network namespace.
-pub fn replace<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), Error> {
+/// Gives tables these contents, in one transaction, in the calling thread's network namespace. Each comes with what the kernel has of it,
+/// where that is known.
+///
+/// Chains stay, and so do the known sets that can. A transaction takes effect at one moment, but a packet is not looked at in one: half
+/// way through the old rules it would find nothing in a map that has just been deleted, and its client would be refused.
+pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
+    let in_place = || {
+        let mut batch = begin();
+        for (known, ruleset) in tables {
+            let staying = known.map(|known| known.staying(ruleset)).unwrap_or_default();
+            encode::within(&mut batch, ruleset, &listing::names(ruleset)?, &staying);
+        }
+        commit(batch)
+    };
+    in_place().or_else(|error| {
+        // Somebody has put there what cannot be changed, such as a chain of the same name at another hook.
+        tracing::debug!(%error, "the packet filter's table is made anew");
+        make_anew(tables.iter().map(|(_, ruleset)| *ruleset))
+    })
+}
+
+/// Puts tables in the place of those of the same name and family, where there are.
+fn make_anew<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), Error> {
     let mut batch = begin();
     for ruleset in rulesets {
         clear(&mut batch, ruleset.sight, &ruleset.table);
@@ -95,7 +115,9 @@ pub fn add_or_replace(ruleset: &Ruleset) -> Result<(), Error> {
     let mut batch = begin();
     encode::table(&mut batch, ruleset, NLM_F_EXCL);
     match commit(batch) {
-        Err(Error::Refused { source, .. }) if source.kind() == std::io::ErrorKind::AlreadyExists => replace([ruleset]),
+        Err(Error::Refused { source, .. }) if source.kind() == std::io::ErrorKind::AlreadyExists => {
+            replace(&[(None, ruleset)])
+        }
         done => done,
     }
 }

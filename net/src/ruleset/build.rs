@@ -291,12 +291,16 @@ fn forward(prefix: &str, networks: &[Served<'_>], across: Across<'_>) -> Chain {
     let to_us = in_set(&[Field::Destination], "subnets");
     // An address that nobody has any more leads to the loopback device, but on a bridge. So most packets are looked up nowhere.
     let is_routed = networks.iter().all(|served| served.bridge.is_none());
-    let mut gone: Vec<Match> = is_routed.then(|| Match::ToDevice("lo".into())).into_iter().collect();
-    gone.extend([to_us.clone(), not_in_set(&[Field::Destination], "members"), Match::Translated]);
-    gone.extend(across.nowhere());
+    let gone = |is_routed: bool, connection: Match| {
+        let mut gone: Vec<Match> = is_routed.then(|| Match::ToDevice("lo".into())).into_iter().collect();
+        gone.extend([to_us.clone(), not_in_set(&[Field::Destination], "members"), connection]);
+        gone.into_iter().chain(across.nowhere()).collect()
+    };
     let mut rules: Vec<Rule> = across.way.and_then(Way::between_nodes).into_iter().collect();
     rules.extend([
-        rule("the container is gone", gone, Action::Goto(REFUSE.into())),
+        rule("the container is gone", gone(is_routed, Match::Translated), Action::Goto(REFUSE.into())),
+        // Else its packets would come back from that device until their time to live is over.
+        rule("a connection has outlived its container", gone(true, Match::Established), Action::Goto(REFUSE.into())),
         rule("known connections", vec![Match::Established], Action::Accept),
     ]);
     rules.extend(across.way.map(Way::dispatch));

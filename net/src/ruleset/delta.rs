@@ -34,6 +34,16 @@ impl Ruleset {
         Some(changes)
     }
 
+    /// The sets that can stay where the rules are replaced, each with what changes in it.
+    pub(crate) fn staying<'a>(&'a self, next: &'a Self) -> Vec<SetDelta<'a>> {
+        let stays = |after: &'a Set| {
+            let before = self.set(&after.name)?;
+            let unchanged = SetDelta { set: &after.name, removed: Vec::new(), added: Vec::new() };
+            if before == after { Some(unchanged) } else { delta(before, after) }
+        };
+        next.sets.iter().filter_map(stays).collect()
+    }
+
     /// The elements that another table has and this one lacks; `None` where a set cannot take them as it is.
     pub(crate) fn lacks<'a>(&self, part: &'a Self) -> Option<Vec<SetDelta<'a>>> {
         let mut changes = Vec::new();

@@ -4,6 +4,10 @@
 //! also where it drains. Until then a TCP or SCTP client tries again and again, and would be led to a node that is gone each time; a UDP
 //! client that never pauses would stick to "no backend" after one came. Nobody ends the connections of a node without power: to
 //! their clients it is merely silent, also to those that have asked a task at its own address.
+//!
+//! A connection that its server has reset is over for both ends, but Linux keeps it for ten seconds and takes a SYN from the same port for
+//! a part of it (`nf_conntrack_tcp_packet` begins anew only after a FIN, or a reset by the client). That client would be led to the same
+//! backend, whatever has become of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +16,7 @@ use model::Protocol;
 
 use crate::plan::NodePlan;
 
-/// An entry of the connection table: UDP, or a connection of TCP or SCTP that nobody has begun to end.
+/// An entry of the connection table, but for those of connections that both ends have closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
     /// Of which protocol.
@@ -25,8 +29,21 @@ pub struct Flow {
     pub answerer: IpAddr,
     /// From which port.
     pub answer_port: u16,
+    /// How far it is.
+    pub stage: Stage,
+}
+
+/// How far a flow is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// Nobody has answered yet.
+    Asks,
     /// Packets have gone both ways.
-    pub answered: bool,
+    Stands,
+    /// One end of a connection has begun to close it.
+    Closes,
+    /// A connection was reset.
+    Reset,
 }
 
 /// A port, and an address of the host or all of them.
@@ -43,7 +60,7 @@ pub struct FlowGuards {
     here: BTreeSet<IpAddr>,
     /// Tasks at other nodes that ports lead to, whether they are on a network of this node or not.
     away: BTreeSet<IpAddr>,
-    /// Tasks whose flows nobody may end but this: all at other nodes, and those that drain.
+    /// Tasks that run, or whose containers are still here. What they leave of flows is cut when they go.
     followed: BTreeSet<IpAddr>,
     /// Those that were given up with their nodes.
     lost: BTreeSet<IpAddr>,
@@ -57,17 +74,22 @@ impl FlowGuards {
             let backends = port.backends.iter().map(|backend| (backend.ip(), backend.port()));
             ports.entry((port.protocol, port.published, port.host_address())).or_default().extend(backends);
         }
-        let here: BTreeSet<IpAddr> = plan.attachments.iter().flat_map(|on| on.addresses.iter().copied()).collect();
-        let is_followed = |address: &&IpAddr| !here.contains(address) || plan.draining.contains(address);
         Self {
             ports,
             vips: plan.vips.iter().map(|vip| (vip.address, vip.backends.iter().copied().collect())).collect(),
             draining: plan.draining.clone(),
-            followed: plan.running.iter().filter(is_followed).copied().collect(),
+            followed: plan.running.clone(),
             lost: plan.lost.clone(),
             away: plan.crossing().iter().flat_map(|(_, crossing)| crossing.away.keys().copied()).collect(),
-            here,
+            here: plan.attachments.iter().flat_map(|on| on.addresses.iter().copied()).collect(),
         }
+    }
+
+    /// The guards of a plan that follows this one's. A task's end may be known before its container has left the network.
+    pub fn then(&self, plan: &NodePlan) -> Self {
+        let mut next = Self::of(plan);
+        next.followed.extend(self.followed.intersection(&next.here));
+        next
     }
 
     /// Whether an address is a container's, a task's or a virtual one.
@@ -99,9 +121,9 @@ impl FlowGuards {
         strand(&self.vips, &next.vips) || strand(&self.ports, &next.ports)
     }
 
-    /// Tasks that flows may still lead to, though they run no more by the next guards.
+    /// Tasks that flows may still lead to, though they are no more by the [next](Self::then) guards.
     pub fn gone(&self, next: &Self) -> BTreeSet<IpAddr> {
-        self.followed.difference(&next.followed).filter(|address| !next.here.contains(address)).copied().collect()
+        self.followed.difference(&next.followed).copied().collect()
     }
 
     /// Whether a flow should be cut, so that its next packet is balanced anew. `local` tells the host's own addresses, `gone` those of
@@ -111,11 +133,14 @@ impl FlowGuards {
             return true;
         }
         let connects = flow.protocol != Protocol::Udp;
-        if self.draining.contains(&flow.answerer) && (flow.answered || connects) {
-            return false;
-        }
-        if flow.answered && connects {
-            return flow.destination != flow.answerer && gone.contains(&flow.answerer);
+        let drains = self.draining.contains(&flow.answerer);
+        match flow.stage {
+            Stage::Stands | Stage::Closes if connects => {
+                return flow.destination != flow.answerer && gone.contains(&flow.answerer);
+            }
+            Stage::Stands if drains => return false,
+            Stage::Asks if drains && connects => return false,
+            _ => {}
         }
         if let Some(backends) = self.vips.get(&flow.destination) {
             return !backends.contains(&flow.answerer);
@@ -145,7 +170,7 @@ mod tests {
 
     fn flow(destination: &str, port: u16, answerer: &str, answer_port: u16) -> Flow {
         let (destination, answerer) = (destination.parse().unwrap(), answerer.parse().unwrap());
-        Flow { protocol: Protocol::Udp, destination, port, answerer, answer_port, answered: false }
+        Flow { protocol: Protocol::Udp, destination, port, answerer, answer_port, stage: Stage::Asks }
     }
 
     #[test]
@@ -179,8 +204,8 @@ mod tests {
             (flow("198.51.100.7", 5353, "198.51.100.7", 5353), false), // somebody else's server
             (flow("192.0.2.1", 53, "192.0.2.1", 53), false),
         ] {
-            for answered in [false, true] {
-                assert_eq!(guards.is_stale(Flow { answered, ..case }, &local, &none), stale, "{case:?}");
+            for stage in [Stage::Asks, Stage::Stands] {
+                assert_eq!(guards.is_stale(Flow { stage, ..case }, &local, &none), stale, "{case:?}");
             }
         }
         // The same number of another protocol is another port.
@@ -192,17 +217,17 @@ mod tests {
     fn who_drains_keeps_its_flows_until_it_has_ended() {
         let mut plan = sample::plan();
         let away: IpAddr = "10.1.0.9".parse().unwrap();
-        let [asks, stands] = [false, true].map(|answered| {
+        let [asks, stands] = [Stage::Asks, Stage::Stands].map(|stage| {
             [Protocol::Tcp, Protocol::Sctp, Protocol::Udp].map(|protocol| Flow {
                 protocol,
-                answered,
+                stage,
                 ..flow("10.1.0.2", 99, "10.1.0.9", 99)
             })
         });
         let mut guards = FlowGuards::of(&plan);
         let mut next = |change: fn(&mut NodePlan, IpAddr)| {
             change(&mut plan, away);
-            let next = FlowGuards::of(&plan);
+            let next = guards.then(&plan);
             let gone = std::mem::replace(&mut guards, next).gone(&guards);
             let stale = |flow| guards.is_stale(flow, &BTreeSet::new(), &gone);
             (gone.len(), asks.map(stale), stands.map(stale))
@@ -231,9 +256,28 @@ mod tests {
         assert_eq!(next(ends), (1, [true; 3], [true; 3]));
         assert_eq!(next(begins).0, 0);
         assert_eq!(next(|plan, _| plan.vips.clear()), (0, [false; 3], [false; 3]));
-        // A container here tells its clients itself.
+        // One that is here is gone when its container is.
         assert_eq!(next(ends).0, 1);
         assert_eq!(next(|plan, _| plan.running.clear()).0, 0);
+        assert_eq!(next(|plan, _| plan.attachments.clear()).0, 2);
+    }
+
+    #[test]
+    fn a_connection_that_was_reset_keeps_nobody_at_its_backend() {
+        let mut plan = sample::plan();
+        let address = "10.1.0.9".parse().unwrap();
+        let stale = |plan: &NodePlan, gone: &[IpAddr]| {
+            [Stage::Closes, Stage::Reset].map(|stage| {
+                let flow = Flow { protocol: Protocol::Tcp, stage, ..flow("10.1.0.2", 99, "10.1.0.9", 99) };
+                FlowGuards::of(plan).is_stale(flow, &BTreeSet::new(), &gone.iter().copied().collect())
+            })
+        };
+        assert_eq!(stale(&plan, &[address]), [true; 2]);
+        plan.draining.insert(address);
+        assert_eq!(stale(&plan, &[]), [false, true], "who has said all may still wait for an answer");
+        plan.draining.clear();
+        plan.vips[0].backends.push(address);
+        assert_eq!(stale(&plan, &[]), [false; 2]);
     }
 
     #[test]
@@ -242,7 +286,7 @@ mod tests {
         let address = "10.1.0.9".parse().unwrap();
         let stale = |plan: &NodePlan| {
             [Protocol::Tcp, Protocol::Udp].map(|protocol| {
-                let direct = Flow { protocol, answered: true, ..flow("10.1.0.9", 99, "10.1.0.9", 99) };
+                let direct = Flow { protocol, stage: Stage::Stands, ..flow("10.1.0.9", 99, "10.1.0.9", 99) };
                 FlowGuards::of(plan).is_stale(direct, &BTreeSet::new(), &BTreeSet::new())
             })
         };

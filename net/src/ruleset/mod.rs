@@ -30,7 +30,7 @@ use model::{IpSubnet, Protocol};
 use crate::plan::{Family, NodeKey};
 
 pub use delta::SetDelta;
-pub use flows::{Flow, FlowGuards};
+pub use flows::{Flow, FlowGuards, Stage};
 
 /// What slots of source addresses are hashed with: "orca". Were it another one, clients would move.
 pub const SLOT_SEED: u32 = 0x6f72_6361;

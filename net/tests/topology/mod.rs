@@ -307,3 +307,13 @@ pub fn listed(topology: &Topology, word: &str) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
 }
+
+pub fn apply(topology: &Topology, network: &net::Network, plan: &NodePlan) -> net::Report {
+    let report = topology.on_host(|| network.apply(plan).unwrap());
+    assert!(report.failures.is_empty(), "{:?}", report.failures);
+    report
+}
+
+pub fn ip(text: &str) -> Ipv4Addr {
+    text.parse().unwrap()
+}

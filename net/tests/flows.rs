@@ -1,0 +1,218 @@
+//! What becomes of connections while backends and tables change, in real namespaces.
+#![allow(clippy::unwrap_used)]
+
+mod topology;
+
+use std::io::{ErrorKind, Read, Result, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use model::Protocol;
+use net::Network;
+use net::netlink::netns;
+use net::plan::{AttachmentPlan, Family};
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
+use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_plan, ip, key, plan, port, vip};
+
+#[test]
+fn a_udp_flow_leaves_a_backend_that_is_gone() {
+    let mut t = Topology::new();
+    let mut plan = plan(&mut t);
+    let network = Network::new(key());
+    plan.running = [ip("10.1.0.5").into()].into();
+    plan.ports[1] = port(Protocol::Udp, 8080, &[(5, 80)]);
+    apply(&t, &network, &plan);
+    t.serve("a", ip("10.1.0.5"), 80);
+    t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
+    // One client socket throughout, as a resolver or a game has.
+    let client = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
+    client.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    let ask = || {
+        let mut buffer = [0; 100];
+        client.send_to(b"x", (HOST, 8080)).unwrap();
+        let (length, _) = client.recv_from(&mut buffer).unwrap();
+        buffer[..length.min(1)].to_vec()
+    };
+    assert_eq!(ask(), b"a");
+    plan.ports[1] = port(Protocol::Udp, 8080, &[(6, 80)]);
+    plan.draining = plan.running.clone();
+    apply(&t, &network, &plan);
+    assert_eq!(ask(), b"a", "as long as it drains");
+    (plan.running, plan.draining) = Default::default();
+    plan.attachments.retain(|on| on.container != topology::container(5));
+    assert!(apply(&t, &network, &plan).flows_cut >= 1);
+    assert_eq!(ask(), b"b");
+}
+
+/// Both ends of a connection hear each other.
+fn talk((client, server): &mut (TcpStream, TcpStream)) {
+    let mut heard = [0; 2];
+    client.write_all(b"on").unwrap();
+    server.read_exact(&mut heard).unwrap();
+    server.write_all(b"on").unwrap();
+    client.read_exact(&mut heard).unwrap();
+}
+
+#[test]
+fn connections_stand_while_the_way_out_moves_to_another_network() {
+    let mut t = Topology::new();
+    let mut plan = dual_plan(&mut t);
+    let addresses = ["10.1.0.7", "fd00:1::7"].map(|address| address.parse().unwrap()).into();
+    plan.attachments.push(AttachmentPlan { addresses, ..topology::attachment(&t.path("c"), 7, 1, "eth1") });
+    let network = Network::new(key());
+    apply(&t, &network, &plan);
+    let listener = netns::within(&t.path("outside"), || Ok(TcpListener::bind("[::]:99").unwrap())).unwrap();
+    let mut connections = [IpAddr::from(OUTSIDE), OUTSIDE6.into()].map(|to| {
+        let client = netns::within(&t.path("c"), || Ok(TcpStream::connect((to, 99)).unwrap())).unwrap();
+        let server = listener.accept().unwrap().0;
+        [&client, &server].into_iter().for_each(|end| end.set_read_timeout(Some(Duration::from_secs(10))).unwrap());
+        (client, server)
+    });
+    let leads_by = |device: &str| {
+        for family in ["-4", "-6"] {
+            let ways = String::from_utf8(t.run("c", "ip", &[family, "route", "show", "default"]).stdout).unwrap();
+            assert!(ways.lines().count() == 1 && ways.contains(device), "{ways}");
+        }
+    };
+    leads_by("dev eth0");
+    let moved = plan.attachments.iter_mut().filter(|on| on.container == topology::container(7));
+    moved.for_each(|on| on.ways_out = if on.interface == "eth1" { Family::ALL.to_vec() } else { Vec::new() });
+    apply(&t, &network, &plan);
+    leads_by("dev eth1");
+    connections.iter_mut().for_each(talk);
+    t.serve("outside", OUTSIDE, 98);
+    assert_eq!(t.ask("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new ones, too");
+}
+
+#[test]
+fn a_connection_stands_while_its_backend_drains_and_its_client_learns_that_it_is_gone() {
+    let mut t = Topology::new();
+    let mut plan = dual_plan(&mut t);
+    let backend = |address: &str| SocketAddr::new(address.parse().unwrap(), 80);
+    plan.running = ["10.1.0.6", "fd00:1::6"].map(|address| address.parse().unwrap()).into();
+    plan.ports[0].backends = vec![backend("10.1.0.6"), backend("fd00:1::6")];
+    plan.vips = vec![vip(&[6])];
+    let network = Network::new(key());
+    apply(&t, &network, &plan);
+    let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("[::]:80").unwrap())).unwrap();
+    let to: [(&str, IpAddr, u16); 5] = [
+        ("outside", HOST.into(), 8080),
+        ("outside", HOST6.into(), 8080),
+        ("host", HOST.into(), 8080),
+        ("a", ip("10.1.0.2").into(), 80),
+        ("host", ip("10.1.0.2").into(), 80),
+    ];
+    let mut connections = to.map(|(from, address, port)| {
+        let client = netns::within(&t.path(from), || Ok(TcpStream::connect((address, port)).unwrap())).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        (client, listener.accept().unwrap().0)
+    });
+    // Others take over, and it goes on answering.
+    plan.ports[0].backends = vec![backend("10.1.0.5"), backend("fd00:1::5")];
+    plan.vips = vec![vip(&[5])];
+    plan.draining = plan.running.clone();
+    apply(&t, &network, &plan);
+    connections.iter_mut().for_each(talk);
+    // It is gone without a word. Who waits for an answer is told, though it says nothing.
+    (plan.running, plan.draining) = Default::default();
+    plan.attachments.retain(|on| on.container != topology::container(6));
+    assert!(apply(&t, &network, &plan).flows_cut >= to.len());
+    let begin = Instant::now();
+    for ((client, _), to) in connections.iter_mut().zip(to) {
+        assert_eq!(client.read(&mut [0; 2]).unwrap_err().kind(), ErrorKind::ConnectionReset, "{to:?}");
+    }
+    assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
+}
+
+/// A connection to the host's port 8080 from this port outside.
+fn connect_from(t: &Topology, port: u16) -> Result<TcpStream> {
+    let connect = || {
+        let client = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+        socket::bind(client.as_raw_fd(), &SockaddrIn::new(0, 0, 0, 0, port))?;
+        socket::connect(client.as_raw_fd(), &SockaddrIn::from(std::net::SocketAddrV4::new(HOST, 8080)))?;
+        Ok(TcpStream::from(client))
+    };
+    netns::within(&t.path("outside"), || Ok(connect())).unwrap()
+}
+
+/// Ends a connection as a process does that is killed before it has read everything.
+fn reset(end: TcpStream) {
+    socket::setsockopt(&end, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 }).unwrap();
+}
+
+#[test]
+fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
+    let mut t = Topology::new();
+    let mut plan = plan(&mut t);
+    plan.running = [ip("10.1.0.6").into()].into();
+    plan.ports[0] = port(Protocol::Tcp, 8080, &[(6, 80)]);
+    let network = Network::new(key());
+    apply(&t, &network, &plan);
+    t.serve("a", ip("10.1.0.5"), 80);
+    let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
+    let ports = [4000, 4001];
+    let mut connections = ports.map(|port| (connect_from(&t, port).unwrap(), listener.accept().unwrap().0));
+    plan.ports[0] = port(Protocol::Tcp, 8080, &[(5, 80)]);
+    plan.draining = plan.running.clone();
+    apply(&t, &network, &plan);
+    // A reset behind what is not acknowledged yet leaves the entry as one of a connection that stands.
+    (0..20).for_each(|_| talk(&mut connections[1]));
+    for (mut client, server) in connections {
+        reset(server);
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+    // Managers tell of its end before its container has left.
+    (plan.running, plan.draining) = Default::default();
+    apply(&t, &network, &plan);
+    plan.attachments.retain(|on| on.container != topology::container(6));
+    apply(&t, &network, &plan);
+    for port in ports {
+        assert_eq!(std::io::read_to_string(connect_from(&t, port).unwrap()).unwrap(), format!("a {OUTSIDE}"));
+    }
+}
+
+#[test]
+fn who_speaks_to_a_container_that_is_gone_at_its_own_address_is_told() {
+    let mut t = Topology::new();
+    let mut plan = plan(&mut t);
+    let network = Network::new(key());
+    apply(&t, &network, &plan);
+    let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
+    let mut client = netns::within(&t.path("a"), || Ok(TcpStream::connect("10.1.0.6:80").unwrap())).unwrap();
+    let _server = listener.accept().unwrap();
+    plan.attachments.retain(|on| on.container != topology::container(6));
+    apply(&t, &network, &plan);
+    client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    client.write_all(b"?").unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+/// With a table that was deleted and made anew, one client was refused in some hundred rounds.
+#[test]
+fn nobody_is_refused_while_the_rules_are_replaced() {
+    const ROUNDS: usize = 500;
+    let mut t = Topology::new();
+    let mut plan = plan(&mut t);
+    let network = Network::new(key());
+    apply(&t, &network, &plan);
+    let listener = netns::within(&t.path("a"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
+    let over = AtomicBool::new(false);
+    let connect = || {
+        let client = TcpStream::connect_timeout(&(HOST, 8081).into(), Duration::from_secs(10))?;
+        listener.accept().map(|_server| reset(client))
+    };
+    let until_over = || std::iter::repeat_with(connect).take_while(|_| !over.load(Ordering::Relaxed)).collect();
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| netns::within::<Result<()>>(&t.path("outside"), || Ok(until_over())).unwrap());
+        let replace = |_: &usize| {
+            plan.networks[2].apart ^= true;
+            t.on_host(|| network.apply(&plan)).is_ok_and(|report| report.table_replaced)
+        };
+        let replaced = (0..ROUNDS).filter(replace).count();
+        over.store(true, Ordering::Relaxed);
+        assert_eq!(replaced, ROUNDS);
+        client.join().unwrap().unwrap();
+    });
+}
