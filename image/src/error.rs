@@ -53,6 +53,8 @@ pub enum Error {
     InvalidArchive { reason: String },
     #[error("invalid archive entry {entry:?}: {reason}")]
     InvalidEntry { entry: String, reason: String },
+    #[error("layer {layer} is refused: {reason}")]
+    InvalidLayer { layer: Digest, reason: String },
     #[error("archive exceeds the limit of {limit} {what}")]
     LimitExceeded { what: &'static str, limit: u64 },
     #[error("the build context has more than 2,000,000 files, or 256 MiB of names: leave some out with .dockerignore")]
@@ -92,6 +94,31 @@ impl Error {
             Ok(own) => own,
             Err(source) => Error::Io { action, what: what.to_string(), source },
         }
+    }
+
+    /// Whether what was given is to blame: it would fail in the same way on any node, and at any time.
+    pub fn is_invalid(&self) -> bool {
+        matches!(
+            self,
+            Error::InvalidReference { .. }
+                | Error::InvalidDigest { .. }
+                | Error::InvalidPlatform { .. }
+                | Error::InvalidChange { .. }
+                | Error::InvalidUser { .. }
+                | Error::InvalidFilter { .. }
+                | Error::AmbiguousId { .. }
+                | Error::TagNeeded { .. }
+                | Error::DigestMismatch { .. }
+                | Error::SizeMismatch { .. }
+                | Error::InvalidDocument { .. }
+                | Error::TooLarge { .. }
+                | Error::InvalidArchive { .. }
+                | Error::InvalidEntry { .. }
+                | Error::InvalidLayer { .. }
+                | Error::LimitExceeded { .. }
+                | Error::ContextTooLarge
+                | Error::NoPlatform { .. }
+        )
     }
 
     /// Whether there is no room on a disk.

@@ -63,7 +63,7 @@ fn a_childs_refusal_comes_back_and_leaves_nothing() {
     let store = Store::open_with(dir.path(), Limits { entries: 0, bytes: 1 << 20 }).expect("open");
     let image = store.get("app").expect("image");
     let error = store.prepare(&image, &own_program()).expect_err("the limit");
-    assert!(error.to_string().contains("limit of 0 entries"), "{error}");
+    assert!(error.is_invalid() && error.to_string().contains("limit of 0 entries"), "{error}");
     assert!(is_empty(&dir.path().join("image/staging")) && is_empty(&dir.path().join("image/snapshots")));
 }
 

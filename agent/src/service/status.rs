@@ -43,23 +43,7 @@ fn image_code(error: &image::Error) -> Code {
     match error {
         E::NoSuchImage(_) => Code::NotFound,
         E::ManyNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::StoreBusy { .. } => Code::FailedPrecondition,
-        E::InvalidReference { .. }
-        | E::InvalidDigest { .. }
-        | E::InvalidPlatform { .. }
-        | E::InvalidChange { .. }
-        | E::InvalidUser { .. }
-        | E::InvalidFilter { .. }
-        | E::AmbiguousId { .. }
-        | E::TagNeeded { .. }
-        | E::DigestMismatch { .. }
-        | E::SizeMismatch { .. }
-        | E::InvalidDocument { .. }
-        | E::TooLarge { .. }
-        | E::InvalidArchive { .. }
-        | E::InvalidEntry { .. }
-        | E::LimitExceeded { .. }
-        | E::ContextTooLarge
-        | E::NoPlatform { .. } => Code::InvalidArgument,
+        _ if error.is_invalid() => Code::InvalidArgument,
         _ => Code::Internal,
     }
 }

@@ -134,7 +134,8 @@ impl Shares<'_> {
         let reached: Vec<_> = self.sources.ahead.iter().filter(|node| !node.is_left_alone()).collect();
         let mut pace = self.pace();
         let turn = pace.turn(reached.len())?;
-        let looks_back = pace.looks_back(turn);
+        // A share that is compared comes from who has all: it would use up the look back.
+        let looks_back = !pace.is_compared && pace.looks_back(turn);
         Some((reached.get(if looks_back { 0 } else { turn })?, looks_back))
     }
 

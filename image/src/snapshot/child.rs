@@ -40,6 +40,7 @@ struct Order {
 #[serde(rename_all = "snake_case")]
 enum Report {
     Unpacked { entries: u64, bytes: u64 },
+    Invalid(String),
     Failed(String),
 }
 
@@ -48,6 +49,7 @@ enum Report {
 pub fn unpack_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let (report, code) = match obey(args) {
         Ok(Unpacked { entries, bytes }) => (Report::Unpacked { entries, bytes }, ExitCode::SUCCESS),
+        Err(error) if error.is_invalid() => (Report::Invalid(error.to_string()), ExitCode::FAILURE),
         Err(error) => (Report::Failed(error.to_string()), ExitCode::FAILURE),
     };
     match to_json("report", &report) {
@@ -112,6 +114,7 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
     }
     match serde_json::from_slice(&line) {
         Ok(Report::Unpacked { entries, bytes }) if status.success() => Ok(Unpacked { entries, bytes }),
+        Ok(Report::Invalid(reason)) => Err(Error::InvalidLayer { layer: layer.diff_id, reason }),
         Ok(Report::Failed(reason)) => Err(failed(reason)),
         _ => Err(failed(format!("the process that unpacked it ended with {status}"))),
     }
