@@ -1,12 +1,15 @@
-//! The log's file: sealed records in redb, written batch by batch.
+//! The log's files: sealed records in redb, written batch by batch; while many come at once, by way of the [intake](super::intake).
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use openraft::storage::IOFlushed;
-use redb::{Database, ReadableDatabase, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::sync::{oneshot, watch};
 
+use super::intake::{self, Intake, Record};
+use super::rounds::SIBLINGS;
 use super::types::Types;
 use crate::error::Error;
 
@@ -14,13 +17,15 @@ use crate::error::Error;
 pub const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 /// Sealed single values by name.
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
+/// The turn of the intake whose entries the database does not have.
+const TURN: TableDefinition<(), u64> = TableDefinition::new("turn");
 /// redb's cache in bytes: the log is read once at a start and seldom after.
 const CACHE: usize = 4 << 20;
 
 /// A write, in the order in which Raft asks for it.
 pub enum Write {
     Append {
-        entries: Vec<(u64, Vec<u8>)>,
+        entries: Vec<Record>,
         ticket: u64,
         done: IOFlushed<Types>,
     },
@@ -43,10 +48,28 @@ pub enum Write {
     Stop(oneshot::Sender<()>),
 }
 
+/// Where a batch has become durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durable {
+    /// In the intake, which nobody reads before the next start.
+    Intake,
+    /// In the database, with all before it.
+    Database,
+}
+
+/// What the database does not have yet.
+#[derive(Default)]
+struct Pending {
+    entries: Vec<Record>,
+    /// Of [`Write::PutLazily`], the newest by name.
+    values: BTreeMap<&'static str, Vec<u8>>,
+}
+
 /// The database; gone for a moment while it is opened anew after an error.
 pub struct Disk {
     pub path: PathBuf,
     database: RwLock<Option<Database>>,
+    intake: Mutex<(Intake, Pending)>,
     pub(super) full: watch::Sender<bool>,
 }
 
@@ -54,9 +77,11 @@ impl Disk {
     /// Opens the log, or makes one.
     pub fn open(path: &Path) -> Result<Arc<Self>, Error> {
         let database = open(path)?;
+        let intake = recover(&database, path)?;
         Ok(Arc::new(Self {
             path: path.to_owned(),
             database: RwLock::new(Some(database)),
+            intake: Mutex::new((intake, Pending::default())),
             full: watch::Sender::new(false),
         }))
     }
@@ -75,10 +100,21 @@ impl Disk {
     }
 
     /// Makes all of the writes durable, or none.
-    pub fn write(&self, batch: &[Write]) -> Result<(), Error> {
+    pub fn write(&self, batch: &[Write]) -> Result<Durable, Error> {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
-        commit(database, batch).map_err(|error| Error::database(&self.path, error))
+        let (intake, pending) = &mut *self.intake.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = batch.iter().flat_map(Write::entries);
+        let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::PutLazily { .. }));
+        if only_appends && (intake.is_used() || entries.clone().count() >= SIBLINGS) && intake.take(entries) {
+            pending.add(batch);
+            return Ok(Durable::Intake);
+        }
+        let turn = intake.is_used().then(|| intake.end_turn());
+        commit(database, pending, turn, batch).map_err(|error| Error::database(&self.path, error))?;
+        *pending = Pending::default();
+        turn.into_iter().for_each(|turn| intake.begin_turn(turn));
+        Ok(Durable::Database)
     }
 
     /// After an I/O error redb refuses everything until its file is opened again.
@@ -95,18 +131,65 @@ impl Disk {
     }
 }
 
-fn open(path: &Path) -> Result<Database, Error> {
-    let database =
-        Database::builder().set_cache_size(CACHE).create(path).map_err(|error| Error::database(path, error))?;
-    commit(&database, &[]).map_err(|error| Error::database(path, error))?;
-    Ok(database)
+impl Write {
+    fn entries(&self) -> &[Record] {
+        if let Self::Append { entries, .. } = self { entries } else { &[] }
+    }
 }
 
-fn commit(database: &Database, batch: &[Write]) -> Result<(), redb::Error> {
+impl Pending {
+    fn add(&mut self, batch: &[Write]) {
+        for write in batch {
+            self.entries.extend_from_slice(write.entries());
+            if let Write::PutLazily { name, record } = write {
+                self.values.insert(name, record.clone());
+            }
+        }
+    }
+}
+
+fn open(path: &Path) -> Result<Database, Error> {
+    Database::builder().set_cache_size(CACHE).create(path).map_err(|error| Error::database(path, error))
+}
+
+/// Gives the database at `path` its tables, and what an end out of order has left in the intake; an empty one.
+fn recover(database: &Database, path: &Path) -> Result<Intake, Error> {
+    let known = || {
+        let transaction = database.begin_write()?;
+        let turn = transaction.open_table(TURN)?.get(())?.map(|turn| turn.value());
+        let last = transaction.open_table(LOG)?.last()?.map(|(index, _)| index.value());
+        Ok::<_, redb::Error>((turn, last))
+    };
+    let (turn, last) = known().map_err(|error| Error::database(path, error))?;
+    let file = path.with_extension("intake");
+    let mut entries = turn.map_or(Ok(Vec::new()), |turn| intake::read(&file, turn))?;
+    // A release that knows no intake has gone on without them.
+    if entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
+        entries.clear();
+    }
+    let (pending, turn) = (Pending { entries, ..Pending::default() }, turn.unwrap_or(0) + 1);
+    commit(database, &pending, Some(turn), &[]).map_err(|error| Error::database(path, error))?;
+    match std::fs::remove_file(&file) {
+        Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
+        _ => Ok(Intake::new(file, turn)),
+    }
+}
+
+/// One transaction: what is pending, the turn of the intake if another begins, and the batch.
+fn commit(database: &Database, pending: &Pending, turn: Option<u64>, batch: &[Write]) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
+    if let Some(turn) = turn {
+        transaction.open_table(TURN)?.insert((), turn)?;
+    }
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
+        for (index, record) in &pending.entries {
+            log.insert(index, record.as_slice())?;
+        }
+        for (name, record) in &pending.values {
+            meta.insert(name, record.as_slice())?;
+        }
         for write in batch {
             match write {
                 Write::Append { entries, .. } => {
@@ -133,18 +216,18 @@ fn commit(database: &Database, batch: &[Write]) -> Result<(), redb::Error> {
 /// Tells who waits; whom to tell once the writer has stopped, if it is to.
 pub fn finish(
     batch: impl Iterator<Item = Write>,
-    result: &Result<(), Error>,
+    result: &Result<Durable, Error>,
     flushed: &dyn Fn(u64),
 ) -> Option<oneshot::Sender<()>> {
     let outcome = || match result {
-        Ok(()) => Ok(()),
+        Ok(_) => Ok(()),
         Err(error) => Err(std::io::Error::other(error.to_string())),
     };
     let mut stop = None;
     for write in batch {
         match write {
             Write::Append { ticket, done, .. } => {
-                if result.is_ok() {
+                if matches!(result, Ok(Durable::Database)) {
                     flushed(ticket);
                 }
                 done.io_completed(outcome());
@@ -156,4 +239,91 @@ pub fn finish(
         }
     }
     stop
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[derive(Debug, Clone)]
+    enum Step {
+        Append { count: usize, length: usize },
+        TruncateLast(usize),
+        PowerCut,
+        Reopen,
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let append = (1..3 * SIBLINGS, prop_oneof![1..100usize, 20_000..40_000usize]);
+        let step = prop_oneof![
+            6 => append.prop_map(|(count, length)| Step::Append { count, length }),
+            1 => (1..3 * SIBLINGS).prop_map(Step::TruncateLast),
+            1 => Just(Step::PowerCut),
+            1 => Just(Step::Reopen),
+        ];
+        proptest::collection::vec(step, 1..20)
+    }
+
+    fn append(disk: &Disk, entries: &[Record]) -> Durable {
+        disk.write(&[Write::Append { entries: entries.to_vec(), ticket: 0, done: IOFlushed::noop() }]).unwrap()
+    }
+
+    fn all(disk: &Disk) -> Vec<Record> {
+        let all = |transaction: &redb::ReadTransaction| {
+            let table = transaction.open_table(LOG)?;
+            let records =
+                table.iter()?.map(|item| item.map(|(index, record)| (index.value(), record.value().to_vec())));
+            Ok(records.collect::<Result<_, _>>()?)
+        };
+        disk.read(all).unwrap()
+    }
+
+    #[test]
+    fn few_entries_go_to_the_database_and_many_where_the_intake_cannot_be_made() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, intake) = (Disk::open(&dir.path().join("log.redb")).unwrap(), dir.path().join("log.intake"));
+        let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
+        assert_eq!((append(&disk, &entries[..1]), intake.exists()), (Durable::Database, false));
+        std::fs::create_dir(&intake).unwrap();
+        assert_eq!(append(&disk, &entries[1..10]), Durable::Database);
+        std::fs::remove_dir(&intake).unwrap();
+        assert_eq!([append(&disk, &entries[10..19]), append(&disk, &entries[19..])], [Durable::Intake; 2]);
+        assert_eq!(all(&disk), entries[..10]);
+        disk.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
+        assert_eq!(all(&disk), entries, "an orderly end leaves nothing in the intake");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn what_was_written_is_there_after_any_end_and_nothing_else(steps in steps()) {
+            let dir = tempfile::tempdir().unwrap();
+            let open = || Disk::open(&dir.path().join("log.redb")).unwrap();
+            let (mut disk, mut written) = (open(), Vec::<Record>::new());
+            for (step, mark) in steps.into_iter().chain([Step::PowerCut]).zip(0u8..) {
+                let next = written.len();
+                let is_readable = match step {
+                    Step::Append { count, length } => {
+                        written.extend((next..next + count).map(|index| (index as u64, vec![mark; length])));
+                        append(&disk, &written[next..]) == Durable::Database
+                    }
+                    Step::TruncateLast(count) => {
+                        written.truncate(next.saturating_sub(count));
+                        disk.write(&[Write::TruncateFrom(written.len() as u64)]).unwrap();
+                        true
+                    }
+                    Step::PowerCut => {
+                        disk.close();
+                        disk = open();
+                        true
+                    }
+                    Step::Reopen => disk.reopen().map(|()| false).unwrap(),
+                };
+                prop_assert!(!is_readable || all(&disk) == written, "after step {mark}");
+            }
+        }
+    }
 }

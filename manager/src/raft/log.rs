@@ -64,7 +64,7 @@ impl Memory {
         self.tail.insert(entry.log_id.index, (entry, ticket));
     }
 
-    /// Forgets the oldest entries that are on disk.
+    /// Forgets the oldest entries that can be read from disk.
     fn flushed(&mut self, ticket: u64) {
         while self.tail_bytes > TAIL {
             match self.tail.first_entry() {

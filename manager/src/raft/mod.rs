@@ -3,7 +3,7 @@
 //!
 //! - [`Raft`]: one manager's member, on threads of its own so that no storm of other work delays it
 //! - [`Replica`]: the state machine that entries are applied to
-//! - `log`, `disk`, `writer`: the log in redb, with group commit · `snapshot`, `machine`: raft snapshots
+//! - `log`, `disk`, `intake`, `writer`: the log in redb, with group commit · `snapshot`, `machine`: raft snapshots
 //! - `rounds`: proposals that go together · `group`: members that come and go · `rebuild`: logs that go on with one member
 //! - `runtime`: what it all runs on · `simulated`: the same files once more, on a virtual clock
 //! - `record`: what is written · `seal`, `key`: how it is encrypted · `network`, `pace`, `directory`, `service`, `wire`: other managers
@@ -12,6 +12,7 @@ mod appends;
 mod directory;
 mod disk;
 mod group;
+mod intake;
 mod key;
 mod leadership;
 mod log;
@@ -37,6 +38,7 @@ mod writer;
 use std::sync::Arc;
 
 pub use group::missed;
+pub use intake::FORMAT as INTAKE_FORMAT;
 pub use key::{FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
 pub use member::{Member, Raft, RaftConfig};

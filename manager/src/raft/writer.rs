@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::disk::{Disk, Write, finish};
+use super::disk::{Disk, Durable, Write, finish};
 use crate::error::Error;
 
 /// Most entries in one transaction, so that the first of a long queue need not wait for the last.
@@ -20,7 +20,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread. `flushed` is told the ticket of each append that is on disk, before Raft is.
+    /// Starts the thread. `flushed` is told the ticket of each append that can be read from disk, with all before it.
     pub fn start(disk: Arc<Disk>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
         let (queue, writes) = mpsc::channel();
         let run = move || run(&disk, &writes, &flushed);
@@ -74,12 +74,12 @@ fn collect(first: Write, writes: &mpsc::Receiver<Write>, batch: &mut Vec<Write>)
 }
 
 /// A full disk is waited out, since failing the write would end Raft for good; other errors are returned.
-fn write_patiently(disk: &Disk, batch: &[Write]) -> Result<(), Error> {
+fn write_patiently(disk: &Disk, batch: &[Write]) -> Result<Durable, Error> {
     loop {
         let error = match disk.write(batch) {
-            Ok(()) => {
+            Ok(durable) => {
                 disk.full.send_if_modified(|full| std::mem::replace(full, false));
-                return Ok(());
+                return Ok(durable);
             }
             Err(error) => error,
         };

@@ -8,6 +8,8 @@
 mod disk;
 #[path = "../group.rs"]
 mod group;
+#[path = "../intake.rs"]
+mod intake;
 #[path = "../log.rs"]
 mod log;
 #[path = "../machine.rs"]

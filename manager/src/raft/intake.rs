@@ -1,0 +1,192 @@
+//! The file where entries become durable while many come at once (ADR 42).
+//!
+//! A transaction of the database writes a dozen scattered pages however little it carries. Here a batch is one write into blocks that the
+//! file has already, and the database takes many batches together. Each time that it does, a new turn begins, at the start of the file.
+//!
+//! A frame begins at a block: CRC-32 of the rest, turn, length of the body, and the body, in which each entry is its index, its length
+//! and its sealed record. Numbers are little endian; turns and indexes have eight bytes, the others four.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, RecordFlaw};
+
+/// The version of the file.
+pub const FORMAT: u32 = 1;
+/// Its bytes. What is in it is in memory, too.
+const SIZE: usize = 1 << 20;
+/// No write touches a block that holds an earlier frame, which a power cut could tear.
+const BLOCK: usize = 4096;
+
+/// An entry's index and its sealed record.
+pub type Record = (u64, Vec<u8>);
+
+/// The file, which is there from its first use until the next start.
+pub struct Intake {
+    path: PathBuf,
+    file: Option<File>,
+    turn: u64,
+    /// Where the next frame begins.
+    at: usize,
+}
+
+impl Intake {
+    /// An empty one at the start of this turn, which the database knows.
+    pub fn new(path: PathBuf, turn: u64) -> Self {
+        Self { path, file: None, turn, at: 0 }
+    }
+
+    /// Whether something may have been written in this turn.
+    pub fn is_used(&self) -> bool {
+        self.at > 0
+    }
+
+    /// Makes the records durable, if it can: it may be full, or fail. Then the database has to, and will tell what is wrong with the disk.
+    pub fn take<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) -> bool {
+        let least: usize = records.clone().map(|(_, record)| record.len()).sum();
+        let frame = (self.at + least < SIZE).then(|| frame(self.turn, records));
+        let Some(frame) = frame.filter(|frame| self.at + frame.len() <= SIZE) else { return false };
+        let written = self.write(&frame);
+        self.at = if written.is_ok() { self.at + frame.len() } else { SIZE };
+        written.is_ok()
+    }
+
+    fn write(&mut self, frame: &[u8]) -> io::Result<()> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(create(&self.path)?),
+        };
+        file.write_all_at(frame, self.at as u64)?;
+        file.sync_data()
+    }
+
+    /// Takes nothing more in this turn; the next one, for the database to note.
+    pub fn end_turn(&mut self) -> u64 {
+        self.at = SIZE;
+        self.turn + 1
+    }
+
+    /// The database has everything, and has noted this turn.
+    pub fn begin_turn(&mut self, turn: u64) {
+        (self.turn, self.at) = (turn, 0);
+    }
+}
+
+/// With all its blocks, so that no later fsync has more to write than a frame.
+fn create(path: &Path) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    // Block by block: the page cache would else keep large pieces, and write each as a whole.
+    (0..SIZE / BLOCK).try_for_each(|_| file.write_all(&[0; BLOCK]))?;
+    file.sync_all()?;
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())?;
+    Ok(file)
+}
+
+fn frame<'a>(turn: u64, records: impl Iterator<Item = &'a Record>) -> Vec<u8> {
+    let mut body = Vec::new();
+    for (index, record) in records {
+        body.extend_from_slice(&index.to_le_bytes());
+        body.extend_from_slice(&(record.len() as u32).to_le_bytes());
+        body.extend_from_slice(record);
+    }
+    let rest = [&turn.to_le_bytes()[..], &(body.len() as u32).to_le_bytes(), &body].concat();
+    let mut frame = [&crc32fast::hash(&rest).to_le_bytes()[..], &rest].concat();
+    frame.resize(frame.len().next_multiple_of(BLOCK), 0);
+    frame
+}
+
+/// The records that the file at `path` has taken in this turn.
+pub fn read(path: &Path, turn: u64) -> Result<Vec<Record>, Error> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(|source| Error::file("read", path, source))?,
+    };
+    records(&bytes, turn).map_err(|at| {
+        let (path, record) = (path.to_owned(), format!("the frame at byte {at}"));
+        Error::Record { path, record, flaw: RecordFlaw::Missing }
+    })
+}
+
+/// The last frame may be torn, and then nobody was told that it is durable; where one before it is damaged, that is the error.
+fn records(bytes: &[u8], turn: u64) -> Result<Vec<Record>, usize> {
+    let (mut all, mut expected) = (Vec::new(), 0);
+    for at in (0..bytes.len()).step_by(BLOCK) {
+        let Some((length, records)) = parse(&bytes[at..], turn) else { continue };
+        if at != expected {
+            return Err(expected);
+        }
+        all.extend(records);
+        expected += length;
+    }
+    Ok(all)
+}
+
+/// The frame that these bytes begin with, if it is whole and of this turn: its length, and its records.
+fn parse(bytes: &[u8], turn: u64) -> Option<(usize, Vec<Record>)> {
+    let (sum, rest) = bytes.split_first_chunk()?;
+    let (mut body, behind) = counted(rest.strip_prefix(&turn.to_le_bytes())?)?;
+    if crc32fast::hash(&rest[..rest.len() - behind.len()]) != u32::from_le_bytes(*sum) {
+        return None;
+    }
+    let mut records = Vec::new();
+    while let Some((index, rest)) = body.split_first_chunk() {
+        let (record, rest) = counted(rest)?;
+        records.push((u64::from_le_bytes(*index), record.to_vec()));
+        body = rest;
+    }
+    Some(((bytes.len() - behind.len()).next_multiple_of(BLOCK), records))
+}
+
+/// As many bytes as the first four say, and those behind them.
+fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(indexes: std::ops::Range<u64>, length: usize) -> Vec<Record> {
+        indexes.map(|index| (index, vec![index as u8; length])).collect()
+    }
+
+    #[test]
+    fn a_frame_of_format_1_is_still_read() {
+        let golden = *b"\x3b\x8a\x82\x25\x07\0\0\0\0\0\0\0\x0e\0\0\0\x09\0\0\0\0\0\0\0\x02\0\0\0\x09\x09";
+        assert_eq!(records(&golden, 7), Ok(batch(9..10, 2)));
+        assert!(frame(7, batch(9..10, 2).iter()).starts_with(&golden));
+    }
+
+    #[test]
+    fn a_torn_end_is_dropped_and_damage_before_it_is_told() {
+        let [first, second] = [batch(0..3, 2000), batch(3..6, 2000)];
+        let bytes = [frame(7, first.iter()), frame(7, second.iter())].concat();
+        assert_eq!(records(&bytes, 7), Ok(batch(0..6, 2000)));
+        assert_eq!(records(&bytes, 8), Ok(Vec::new()));
+        let used = 16 + 3 * 2012;
+        for at in (0..used).step_by(7) {
+            let flipped = |at: usize| [&bytes[..at], &[bytes[at] ^ 1], &bytes[at + 1..]].concat();
+            assert_eq!(records(&flipped(at), 7), Err(0));
+            assert_eq!(records(&flipped(2 * BLOCK + at), 7).as_ref(), Ok(&first));
+            assert_eq!(records(&bytes[..2 * BLOCK + at], 7).as_ref(), Ok(&first));
+        }
+    }
+
+    #[test]
+    fn it_takes_what_fits_and_begins_anew_with_each_turn() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("intake");
+        let mut intake = Intake::new(path.clone(), 1);
+        assert!(!intake.take(batch(0..1, SIZE).iter()) && !intake.is_used() && !path.exists());
+        let taken = (0..).take_while(|&index| intake.take(batch(index..index + 1, SIZE / 8).iter())).count();
+        assert_eq!((taken, read(&path, 1).unwrap()), (7, batch(0..7, SIZE / 8)));
+        let turn = intake.end_turn();
+        assert!(!intake.take(batch(7..8, 1).iter()));
+        intake.begin_turn(turn);
+        assert!(intake.take(batch(7..8, 1).iter()));
+        assert_eq!(read(&path, turn).unwrap(), batch(7..8, 1));
+    }
+}
