@@ -111,6 +111,6 @@ fn orders_that_make_no_sense_are_refused() {
             Command::new(std::env::current_exe().expect("own path")).arg("unpack").args(args).output().expect("run");
         assert_eq!(output.status.code(), Some(1));
         let report = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(report.starts_with("{\"failed\":") && report.lines().count() == 1, "{report}");
+        assert!(report.starts_with("{\"invalid\":") && report.lines().count() == 1, "{report}");
     }
 }
