@@ -1,6 +1,5 @@
 //! The log's files: sealed records in redb, written batch by batch; while many come at once, by way of the [intake](super::intake).
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -19,6 +18,8 @@ pub const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 /// The turn of the intake whose entries the database does not have.
 const TURN: TableDefinition<(), u64> = TableDefinition::new("turn");
+/// What stands for the index where a record of the intake is the committed position.
+const POSITION: u64 = u64::MAX;
 /// redb's cache in bytes: the log is read once at a start and seldom after.
 const CACHE: usize = 4 << 20;
 
@@ -35,11 +36,8 @@ pub enum Write {
         record: Vec<u8>,
         done: oneshot::Sender<std::io::Result<()>>,
     },
-    /// Rides in the next transaction; losing it costs only a little time at the next start.
-    PutLazily {
-        name: &'static str,
-        record: Vec<u8>,
-    },
+    /// The committed position, up to which the state is made at a start. It rides with the next write.
+    Committed(Vec<u8>),
     TruncateFrom(u64),
     PurgeTo {
         index: u64,
@@ -61,8 +59,7 @@ pub enum Durable {
 #[derive(Default)]
 struct Pending {
     entries: Vec<Record>,
-    /// Of [`Write::PutLazily`], the newest by name.
-    values: BTreeMap<&'static str, Vec<u8>>,
+    committed: Option<Vec<u8>>,
 }
 
 /// The database; gone for a moment while it is opened anew after an error.
@@ -104,10 +101,12 @@ impl Disk {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
         let (intake, pending) = &mut *self.intake.lock().unwrap_or_else(PoisonError::into_inner);
-        let entries = batch.iter().flat_map(Write::entries);
-        let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::PutLazily { .. }));
-        if only_appends && (intake.is_used() || entries.clone().count() >= SIBLINGS) && intake.take(entries) {
-            pending.add(batch);
+        let (entries, committed) =
+            (batch.iter().flat_map(Write::entries), batch.iter().rev().find_map(Write::position));
+        let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
+        let is_busy = intake.is_used() || entries.clone().count() >= SIBLINGS;
+        if only_appends && is_busy && intake.take(entries.clone().chain(&committed)) {
+            entries.cloned().chain(committed).for_each(|record| pending.add(record));
             return Ok(Durable::Intake);
         }
         let turn = intake.is_used().then(|| intake.end_turn());
@@ -135,15 +134,17 @@ impl Write {
     fn entries(&self) -> &[Record] {
         if let Self::Append { entries, .. } = self { entries } else { &[] }
     }
+
+    fn position(&self) -> Option<Record> {
+        if let Self::Committed(record) = self { Some((POSITION, record.clone())) } else { None }
+    }
 }
 
 impl Pending {
-    fn add(&mut self, batch: &[Write]) {
-        for write in batch {
-            self.entries.extend_from_slice(write.entries());
-            if let Write::PutLazily { name, record } = write {
-                self.values.insert(name, record.clone());
-            }
+    fn add(&mut self, record: Record) {
+        match record {
+            (POSITION, committed) => self.committed = Some(committed),
+            entry => self.entries.push(entry),
         }
     }
 }
@@ -162,12 +163,13 @@ fn recover(database: &Database, path: &Path) -> Result<Intake, Error> {
     };
     let (turn, last) = known().map_err(|error| Error::database(path, error))?;
     let file = path.with_extension("intake");
-    let mut entries = turn.map_or(Ok(Vec::new()), |turn| intake::read(&file, turn))?;
+    let mut pending = Pending::default();
+    turn.map_or(Ok(Vec::new()), |turn| intake::read(&file, turn))?.into_iter().for_each(|record| pending.add(record));
     // A release that knows no intake has gone on without them.
-    if entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
-        entries.clear();
+    if pending.entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
+        pending = Pending::default();
     }
-    let (pending, turn) = (Pending { entries, ..Pending::default() }, turn.unwrap_or(0) + 1);
+    let turn = turn.unwrap_or(0) + 1;
     commit(database, &pending, Some(turn), &[]).map_err(|error| Error::database(path, error))?;
     match std::fs::remove_file(&file) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
@@ -187,8 +189,8 @@ fn commit(database: &Database, pending: &Pending, turn: Option<u64>, batch: &[Wr
         for (index, record) in &pending.entries {
             log.insert(index, record.as_slice())?;
         }
-        for (name, record) in &pending.values {
-            meta.insert(name, record.as_slice())?;
+        if let Some(record) = &pending.committed {
+            meta.insert("committed", record.as_slice())?;
         }
         for write in batch {
             match write {
@@ -197,8 +199,11 @@ fn commit(database: &Database, pending: &Pending, turn: Option<u64>, batch: &[Wr
                         log.insert(index, record.as_slice())?;
                     }
                 }
-                Write::Put { name, record, .. } | Write::PutLazily { name, record } => {
+                Write::Put { name, record, .. } => {
                     meta.insert(name, record.as_slice())?;
+                }
+                Write::Committed(record) => {
+                    meta.insert("committed", record.as_slice())?;
                 }
                 Write::TruncateFrom(index) => log.retain_in(*index.., |_, _| false)?,
                 Write::PurgeTo { index, record } => {
@@ -234,7 +239,7 @@ pub fn finish(
             }
             // Nobody may wait any more.
             Write::Put { done, .. } => drop(done.send(outcome())),
-            Write::PutLazily { .. } | Write::TruncateFrom(_) | Write::PurgeTo { .. } => {}
+            Write::Committed(_) | Write::TruncateFrom(_) | Write::PurgeTo { .. } => {}
             Write::Stop(done) => stop = Some(done),
         }
     }
@@ -293,6 +298,22 @@ mod tests {
         assert_eq!(all(&disk), entries[..10]);
         disk.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
         assert_eq!(all(&disk), entries, "an orderly end leaves nothing in the intake");
+    }
+
+    /// A manager that nobody answers goes by that state, as when it issues its own certificate (ADR 38).
+    #[test]
+    fn what_is_committed_is_known_after_a_power_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Disk::open(&dir.path().join("log.redb")).unwrap();
+        let entries: Vec<Record> = (0..10).map(|index| (index, vec![1])).collect();
+        let batch =
+            [Write::Committed(vec![7]), Write::Append { entries: entries.clone(), ticket: 0, done: IOFlushed::noop() }];
+        assert_eq!(open().write(&batch).unwrap(), Durable::Intake);
+        let disk = open();
+        let committed = disk.read(|transaction| {
+            Ok(transaction.open_table(META)?.get("committed")?.map(|record| record.value().to_vec()))
+        });
+        assert_eq!((committed.unwrap(), all(&disk)), (Some(vec![7]), entries));
     }
 
     proptest! {

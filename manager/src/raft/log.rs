@@ -115,7 +115,7 @@ impl Log {
     fn save_position(&self, memory: &mut Memory) -> io::Result<()> {
         let Some(committed) = memory.unsaved.take() else { return Ok(()) };
         let record = self.seal(Place::Meta("committed"), &LogIdRecord::from(committed).encode_to_vec())?;
-        self.writer.send(Write::PutLazily { name: "committed", record })
+        self.writer.send(Write::Committed(record))
     }
 
     /// Whether writes wait for room on the disk.

@@ -50,7 +50,7 @@ fn run(disk: &Disk, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
     while let Ok(first) = writes.recv() {
         collect(first, writes, &mut batch);
         // Nobody waits for these: they ride in the next transaction instead of costing one.
-        if batch.iter().all(|write| matches!(write, Write::PutLazily { .. })) {
+        if batch.iter().all(|write| matches!(write, Write::Committed(_))) {
             batch.drain(..batch.len() - 1);
             continue;
         }
