@@ -106,7 +106,7 @@ impl Disk {
         let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
         let is_busy = intake.is_used() || entries.clone().count() >= SIBLINGS;
         if only_appends && is_busy && intake.take(entries.clone().chain(&committed)) {
-            entries.cloned().chain(committed).for_each(|record| pending.add(record));
+            entries.chain(&committed).for_each(|record| pending.add(record.clone()));
             return Ok(Durable::Intake);
         }
         let turn = intake.is_used().then(|| intake.end_turn());
