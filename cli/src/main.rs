@@ -2,6 +2,7 @@
 //!
 //! - `container/ image/ registry/ volume/ compose/ system` are verbs, each a conversation with a daemon through [`client`]
 //! - [`daemon`] composes a node: agent and manager, joined only by their API
+//! - `allocator` chooses the heap of each kind of process
 //! - [`surface`] is Docker's whole command line, and why some of it is not here
 //! - [`template`] is Go's `text/template`, for `--format`
 //! - [`demo`] is what runs inside the image `orca/demo`
@@ -18,6 +19,7 @@ macro_rules! eprintln {
 }
 
 mod absence;
+mod allocator;
 mod build;
 mod client;
 mod clock;
@@ -61,6 +63,8 @@ mod why;
 
 use std::process::ExitCode;
 
+use tracing_subscriber::filter::{LevelFilter, Targets};
+
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("orca: {panic}\nThis is a defect of Orca: please report it, with these lines and with what you did.");
@@ -74,8 +78,8 @@ fn main() -> ExitCode {
         Some("env") => shim::env_main(args),
         Some("netd") => {
             // To its log in the run directory, which boringtun would fill with a nameless line for each try at a silent peer.
-            let log = tracing_subscriber::fmt().with_env_filter("warn,boringtun=off");
-            log.with_writer(std::io::stderr).with_ansi(false).init();
+            let filter = Targets::new().with_default(LevelFilter::WARN).with_target("boringtun", LevelFilter::OFF);
+            verbosity::begin(filter, false);
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),

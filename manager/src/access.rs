@@ -125,7 +125,7 @@ pub fn may_be_a_newer_manager(state: &State, peer: &Peer, path: &str) -> bool {
     path.starts_with(RAFT)
         && peer.role == NodeRole::Manager
         && !is_agent
-        && state.cluster.as_ref().is_some_and(is_welcome)
+        && state.cluster.as_deref().is_some_and(is_welcome)
 }
 
 /// Whether `caller` may ask for `path`; what the request holds is the handler's to check.
@@ -164,7 +164,7 @@ mod tests {
 
     fn state(role: NodeRole) -> State {
         let mut state = State::default();
-        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()));
+        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()).into());
         let mut node = Node::new(NODE, Meta::default(), NodeDescription::default(), NodeState::Ready);
         (node.key, node.spec.role) = (vec![1], role);
         state.nodes.insert(NODE, node);
@@ -200,7 +200,7 @@ mod tests {
         assert!(identify(&state, &peer(NodeRole::Manager), SESSION).is_err());
         assert!(identify(&state, &peer(NodeRole::Worker), "/orca.swarm.v1.Raft/Append").is_err());
         assert!(identify(&state, &peer(NodeRole::Manager), "/orca.swarm.v1.Raft/Append").is_ok());
-        state.cluster.as_mut().unwrap().removed.insert(NODE, Timestamp(1));
+        state.cluster_mut().removed.insert(NODE, Timestamp(1));
         assert!(identify(&state, &peer(NodeRole::Manager), "/orca.swarm.v1.Raft/Append").is_err());
     }
 
@@ -214,7 +214,7 @@ mod tests {
         assert!(identify(&early, &peer(NodeRole::Worker), append).is_err());
         assert!(identify(&early, &peer(NodeRole::Manager), SESSION).is_err());
         let none = || model::SecretData::new(Vec::new());
-        early.cluster.as_mut().unwrap().identity = Some(model::ClusterIdentity {
+        early.cluster_mut().identity = Some(model::ClusterIdentity {
             ca: String::new(),
             ca_key: none(),
             signer: String::new(),
@@ -241,7 +241,7 @@ mod tests {
         state.nodes[&NODE].manager = Some(model::ManagerMember { raft: 1, address: String::new() });
         assert!(is_a_known_leader(&state, &manager, append));
         assert!(!is_a_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "who asks for votes leads not");
-        state.cluster.as_mut().unwrap().removed.insert(NODE, Timestamp(1));
+        state.cluster_mut().removed.insert(NODE, Timestamp(1));
         assert!(!may_be_a_newer_manager(&state, &manager, append));
     }
 

@@ -262,14 +262,14 @@ mod tests {
     fn state() -> State {
         let mut state = State::default();
         state.version = 5;
-        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()));
+        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()).into());
         state
     }
 
     fn with_external_ca(key: Vec<u8>) -> State {
         let mut state = state();
         let data = model::SecretData::new(key);
-        let cluster = state.cluster.as_mut().unwrap();
+        let cluster = state.cluster_mut();
         let none = || model::SecretData::new(Vec::new());
         cluster.identity = Some(model::ClusterIdentity {
             ca: String::new(),

@@ -51,7 +51,7 @@ impl MembershipApi {
     }
 
     fn open(&self) -> Result<(Cluster, ClusterIdentity), Status> {
-        let cluster = self.store.snapshot().cluster.clone().and_then(|cluster| {
+        let cluster = self.store.snapshot().cluster.as_deref().cloned().and_then(|cluster| {
             let identity = cluster.identity.clone()?;
             Some((cluster, identity))
         });

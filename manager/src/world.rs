@@ -31,6 +31,13 @@ pub struct World {
     set_by: i64,
 }
 
+impl State {
+    /// The cluster, to change it past all commands.
+    pub fn cluster_mut(&mut self) -> &mut model::Cluster {
+        std::sync::Arc::make_mut(self.cluster.as_mut().unwrap())
+    }
+}
+
 impl World {
     /// A cluster with so many nodes, `node(1)` and on.
     pub fn new(nodes: u128) -> Self {

@@ -408,7 +408,8 @@ impl Network {
         let gone = loaded.as_ref().map(|known| known.guards.gone(&wanted.guards)).unwrap_or_default();
         let (known, commits) = (before.and_then(|before| before.generation), nft::commits());
         let first = nft::generation()?;
-        let done = self.exchange((before, known == Some(first)), &mut wanted, &gone, report);
+        let untouched = before.filter(|_| known == Some(first));
+        let done = self.exchange(before, untouched, &mut wanted, &gone, report);
         let ours = first.wrapping_add(nft::commits().wrapping_sub(commits));
         // Whoever else changed something in between may have changed this.
         let alone = known.map_or(report.table_replaced, |known| known == first) && nft::generation()? == ours;
@@ -421,10 +422,11 @@ impl Network {
         done
     }
 
-    /// `untouched`: nobody else has changed any table since the kernel was told what it was before.
+    /// `untouched` is `before`, if nobody else has changed any table since the kernel was told that.
     fn exchange(
         &self,
-        (before, untouched): (Option<&Loaded>, bool),
+        before: Option<&Loaded>,
+        untouched: Option<&Loaded>,
         wanted: &mut Loaded,
         gone: &BTreeSet<IpAddr>,
         report: &mut Report,
@@ -439,7 +441,7 @@ impl Network {
         let next = &*wanted;
         let changed = before.and_then(|before| before.changes(next));
         if changed.is_none_or(|changes| nft::change(changes).is_err()) {
-            let known = |sight| before.filter(|_| untouched)?.tables.get(sight);
+            let known = |sight| untouched?.tables.get(sight);
             nft::replace(&next.tables.iter().map(|(sight, ruleset)| (known(sight), ruleset)).collect::<Vec<_>>())?;
             report.table_replaced = true;
             let chains = |ruleset: &Ruleset| Ok((ruleset.sight, nft::chains(ruleset.sight, &ruleset.table)?));

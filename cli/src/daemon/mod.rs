@@ -23,6 +23,7 @@ use clap::{Args, Subcommand};
 use crate::client::Host;
 use crate::container::flags;
 use crate::error::{Error, Result};
+use crate::verbosity;
 
 /// Where systemd's journal listens (systemd-journald.socket).
 const JOURNAL: &str = "/run/systemd/journal/socket";
@@ -176,13 +177,9 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "it needs root; try sudo".into() });
     }
-    let filter = tracing_subscriber::EnvFilter::try_new(filter(&args.log)).map_err(|error| Error::Flag {
-        flag: "--log",
-        value: args.log.clone(),
-        reason: error.to_string(),
-    })?;
-    let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colour).init();
+    let filter = verbosity::filter(&args.log);
+    let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
+    verbosity::begin(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Error::Start { action: "run", reason: error.to_string() })?;
     let logging = agent::Logging { default, journal: args.journal_socket };
@@ -213,14 +210,4 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         None => Ok(()),
         Some(serve::Successor { next, program }) => Err(upgrade::changeover::begin(&next, &program)),
     }
-}
-
-/// A bare level is for Orca's own crates, and warnings of the others, but that somebody no longer waits for an answer; anything else is a
-/// filter as tracing-subscriber has it.
-pub fn filter(text: &str) -> String {
-    let own = ["agent", "image", "manager", "net", "orca", "shim"];
-    if !text.bytes().all(|b| b.is_ascii_alphabetic()) {
-        return text.to_owned();
-    }
-    own.iter().fold("warn,openraft::raft::responder=error".to_owned(), |filter, name| format!("{filter},{name}={text}"))
 }

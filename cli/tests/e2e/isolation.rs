@@ -271,3 +271,23 @@ fn a_container_sees_its_own_limits_and_can_change_none() {
     }
     node.ok(&["run", "--rm", "-v", "/sys/fs/cgroup:/sys/fs/cgroup:ro", "busybox", "true"]);
 }
+
+/// mimalloc would take memory in every shim, and can be built to forbid huge pages to all that descends from its process (ADR 43).
+#[test]
+fn the_daemons_allocator_is_its_own_affair() {
+    let mut node = Node::prepare(&[]);
+    node.add_env("MIMALLOC_VERBOSE", "1");
+    node.start_daemon();
+    let node = node.with_busybox();
+    assert!(node.daemon_log().contains("mimalloc"));
+    let maps = std::fs::read_to_string(format!("/proc/{}/smaps", node.daemon_pid())).unwrap();
+    let heap = maps.split("\nSize:").find(|map| map.trim_start().starts_with("131072 kB")).unwrap();
+    assert_eq!(heap.contains(" nh"), Path::new("/sys/kernel/mm/transparent_hugepage").exists(), "{heap}");
+    let run =
+        ["run", "--rm", "--init", "-e", "MIMALLOC_VERBOSE=1", "busybox", "grep", "THP_enabled", "/proc/self/status"];
+    let output = node.orca_command(&run).env("MIMALLOC_VERBOSE", "1").output().unwrap();
+    let own = std::fs::read_to_string("/proc/self/status").unwrap();
+    let huge_pages = own.lines().find(|line| line.starts_with("THP_enabled"));
+    assert_eq!(String::from_utf8_lossy(&output.stdout).lines().next(), huge_pages);
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+}

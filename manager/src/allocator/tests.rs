@@ -100,7 +100,7 @@ fn leases_are_for_nodes_with_tasks_and_grow_with_them() {
 #[test]
 fn a_default_network_has_room_for_500_nodes_and_1000_services() {
     let mut world = World::new(500);
-    world.state.cluster.as_mut().unwrap().address_pools = super::default_pools();
+    world.state.cluster_mut().address_pools = super::default_pools();
     let everywhere = ServiceSpec { mode: model::ServiceMode::Global, ..service("agent") };
     let idle = (1..1000).map(|n| ServiceSpec { mode: replicas(0), ..service(&format!("s{n}")) });
     world.up(stack(idle.chain([everywhere]))).unwrap();

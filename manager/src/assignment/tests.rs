@@ -211,7 +211,7 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     // A lone node has nobody to speak to.
     assert_eq!((told(&world, 1).data_path_port, told(&world, 1).peers.len()), (None, 0));
     let mut state = world.state.clone();
-    let cluster = state.cluster.as_mut().unwrap();
+    let cluster = state.cluster_mut();
     let secret = || SecretData::new(vec![1]);
     let (ca, ca_key, worker_secret, manager_secret) = (String::new(), secret(), secret(), secret());
     cluster.identity = Some(ClusterIdentity {

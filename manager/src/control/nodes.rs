@@ -41,7 +41,7 @@ pub fn cluster(api: &ControlApi) -> GetClusterReply {
         unlock_key: hidden(),
         next: identity.next.map(|next| NextAuthority { ca_key: hidden(), ..next }),
     };
-    let cluster = state.cluster.clone();
+    let cluster = state.cluster.as_deref().cloned();
     let cluster = cluster.map(|cluster| Cluster { identity: cluster.identity.clone().map(public), ..cluster });
     let leader = api.store.leads().then(|| api.store.node().to_string());
     GetClusterReply {

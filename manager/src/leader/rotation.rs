@@ -56,8 +56,8 @@ mod tests {
         let after = ca::authority(&identity).unwrap();
         assert_ne!(before, after);
         let mut state = State::default();
-        state.cluster = Some(Cluster::new(cluster, Meta::default(), Vec::new()));
-        state.cluster.as_mut().unwrap().identity = Some(identity);
+        state.cluster = Some(Cluster::new(cluster, Meta::default(), Vec::new()).into());
+        state.cluster_mut().identity = Some(identity);
         for (number, state_of, authority) in [(1, NodeState::Ready, &after), (2, NodeState::Down, &before)] {
             let description = NodeDescription { authority: authority.clone(), ..NodeDescription::default() };
             let mut node = Node::new(NodeId::from_random(number), Meta::default(), description, state_of);
@@ -68,7 +68,7 @@ mod tests {
         let late = state.nodes.get_mut(&NodeId::from_random(2)).unwrap();
         late.key.clear();
         assert!(is_done(&state).unwrap(), "one that has left");
-        state.cluster.as_mut().unwrap().identity.as_mut().unwrap().next = None;
+        state.cluster_mut().identity.as_mut().unwrap().next = None;
         assert!(!is_done(&state).unwrap());
     }
 }

@@ -173,7 +173,7 @@ fn a_node_needs_addresses_of_the_tasks_networks() {
 fn a_network_without_a_subnet_says_which_pool_is_exhausted() {
     let mut world = World::new(1);
     let pool = model::AddressPool { base: "10.9.0.0/24".parse().unwrap(), prefix: 24 };
-    world.state.cluster.as_mut().unwrap().address_pools = vec![pool];
+    world.state.cluster_mut().address_pools = vec![pool];
     world.settle();
     world.up(stack([service("web")])).unwrap();
     world.settle();

@@ -63,7 +63,7 @@ pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Times
         let (kind, id, found) = match event {
             Event::Cluster => {
                 let id = after.cluster.as_ref().map(|cluster| cluster.id.to_string());
-                ("cluster", id.unwrap_or_default(), cluster(before.cluster.as_ref(), after.cluster.as_ref()))
+                ("cluster", id.unwrap_or_default(), cluster(before.cluster.as_deref(), after.cluster.as_deref()))
             }
             Event::Node(id) => ("node", id.to_string(), node(before.nodes.get(id), after.nodes.get(id))),
             Event::Service(id) => {

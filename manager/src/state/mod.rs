@@ -36,8 +36,8 @@ pub use tasks::Tasks;
 pub struct State {
     /// Goes up by one with every entry that changes anything.
     pub version: u64,
-    /// The cluster, once it has been made.
-    pub cluster: Option<Cluster>,
+    /// The cluster, once it has been made. Shared, for its keys, its firewall and its removed nodes would be copied with every entry.
+    pub cluster: Option<Arc<Cluster>>,
     /// Nodes by id.
     pub nodes: OrdMap<NodeId, Node>,
     /// Services by id.

@@ -19,7 +19,7 @@ const CLOCKS: Duration = Duration::from_secs(2 * 24 * 3600);
 
 impl Draft<'_> {
     fn cluster(&self) -> Result<Cluster, Refusal> {
-        self.state.cluster.clone().ok_or(Refusal::NotOpen)
+        self.state.cluster.as_deref().cloned().ok_or(Refusal::NotOpen)
     }
 
     fn put_cluster(&mut self, mut cluster: Cluster) {
@@ -35,7 +35,7 @@ impl Draft<'_> {
                 cluster.certified = cluster.certified.max(now.plus(certificate_expiry));
             }
         }
-        self.state.cluster = Some(Cluster { meta: self.touched(cluster.meta), ..cluster });
+        self.state.cluster = Some(Cluster { meta: self.touched(cluster.meta), ..cluster }.into());
         self.events.insert(Event::Cluster);
     }
 

@@ -241,9 +241,7 @@ mod tests {
         let (ca_key, worker_secret, manager_secret, unlock_key) = (none(), none(), none(), none());
         let (ca, signer) = ("ca".into(), String::new());
         let identity = ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
-        if let Some(cluster) = &mut world.state.cluster {
-            cluster.identity = Some(identity);
-        }
+        world.state.cluster_mut().identity = Some(identity);
         world.take([Command::AdmitNode {
             node: node(9),
             key: vec![9],
@@ -312,7 +310,7 @@ mod tests {
         assert!(import(&mut world, node(9), &projects).unwrap_err().to_string().contains("exists already"));
         // Managers of the release before take no secret again that was rotated.
         let mut older = joined();
-        older.state.cluster.as_mut().unwrap().level = 1;
+        older.state.cluster_mut().level = 1;
         let taken = [(); 2].map(|()| import(&mut older, node(9), &projects).is_ok());
         assert!(!taken[1]);
     }

@@ -35,7 +35,7 @@ impl Draft<'_> {
         }
         let (address, length, prefix) = POOL;
         let pool = IpSubnet::new(address.into(), length).map(|base| AddressPool { base, prefix });
-        self.state.cluster = Some(Cluster::new(id, self.born(), pool.into_iter().collect()));
+        self.state.cluster = Some(Cluster::new(id, self.born(), pool.into_iter().collect()).into());
         self.events.insert(Event::Cluster);
         let spec = NetworkSpec { name: BRIDGE.into(), attachable: true, ..NetworkSpec::default() };
         self.put_network(Network {

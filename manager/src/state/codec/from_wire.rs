@@ -310,7 +310,8 @@ impl TryFrom<wire::State> for State {
             requests,
         } = state;
         check_format(format)?;
-        let mut state = Self { version, cluster: cluster.map(TryInto::try_into).transpose()?, ..Self::default() };
+        let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
+        let mut state = Self { version, cluster, ..Self::default() };
         for node in nodes {
             let node = model::Node::try_from(node)?;
             state.nodes.insert(node.id, node);

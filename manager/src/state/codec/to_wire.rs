@@ -245,7 +245,7 @@ impl From<State> for wire::State {
         Self {
             format: FORMAT,
             version,
-            cluster: cluster.map(Into::into),
+            cluster: cluster.as_deref().cloned().map(Into::into),
             nodes: nodes.into_iter().map(|(_, node)| node.into()).collect(),
             services: services.into_iter().map(|(_, service)| service.into()).collect(),
             tasks: tasks.in_order().map(|task| Task::clone(task).into()).collect(),

@@ -147,9 +147,9 @@ fn projects_of_two_nodes_may_publish_the_same_port() {
     for place in [Some(node(1)), None] {
         assert!(refusal(&mut world, at(place)).ends_with("is already published by service shop-web"), "{place:?}");
     }
-    world.state.cluster.as_mut().unwrap().level = 1;
+    world.state.cluster_mut().level = 1;
     assert!(refusal(&mut world, at(Some(node(2)))).contains("published"), "managers of the release before refuse it");
-    world.state.cluster.as_mut().unwrap().level = 2;
+    world.state.cluster_mut().level = 2;
     world.up(at(Some(node(2)))).unwrap();
 }
 

@@ -8,7 +8,7 @@ use crate::world::{STACK, World, rolling, stack};
 #[test]
 fn what_older_managers_do_not_know_is_done_as_they_do_it() {
     let mut world = World::new(1);
-    world.state.cluster.as_mut().unwrap().level = 1;
+    world.state.cluster_mut().level = 1;
     for image in ["one", "two"] {
         let mut web = rolling("web", |_| ());
         web.container.image = image.into();

@@ -16,7 +16,7 @@ pub(super) fn cluster_of(nodes: u128) -> World {
     let (ca_key, worker_secret, manager_secret, unlock_key) = (none(), none(), none(), none());
     let (ca, signer) = ("ca".into(), String::new());
     let identity = ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
-    world.state.cluster.as_mut().unwrap().identity = Some(identity);
+    world.state.cluster_mut().identity = Some(identity);
     world
 }
 

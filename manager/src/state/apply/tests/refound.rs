@@ -28,7 +28,7 @@ fn state() -> State {
     };
     let mut cluster = Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new());
     cluster.identity = Some(identity);
-    let mut state = State { cluster: Some(cluster), ..State::default() };
+    let mut state = State { cluster: Some(cluster.into()), ..State::default() };
     for (number, role) in [(1, NodeRole::Manager), (2, NodeRole::Manager), (3, NodeRole::Worker), (4, NodeRole::Worker)]
     {
         let id = NodeId::from_random(number);
@@ -50,7 +50,7 @@ fn refound(state: &mut State, node: NodeId) -> Result<(), Refusal> {
 #[test]
 fn the_other_managers_are_gone_and_shut_out_and_workers_stay() {
     let mut state = state();
-    state.cluster.as_mut().unwrap().level = api::levels::LEVEL;
+    state.cluster_mut().level = api::levels::LEVEL;
     refound(&mut state, OWN).unwrap();
     assert_eq!(state.nodes.keys().copied().collect::<Vec<_>>(), [OWN, NodeId::from_random(4)]);
     let own = &state.nodes[&OWN];
@@ -76,7 +76,7 @@ fn a_removed_node_is_shut_out_as_long_as_any_certificate_of_its_may_be_valid() {
     let (mut state, hour, day) = (state(), Duration::from_secs(3600), Duration::from_secs(86_400));
     let spec = |certificate_expiry| ClusterSpec { certificate_expiry, ..ClusterSpec::default() };
     let remove = |number| Command::RemoveNode { node: NodeId::from_random(number), force: true };
-    let cluster = state.cluster.as_mut().unwrap();
+    let cluster = state.cluster_mut();
     (cluster.level, cluster.spec) = (api::levels::LEVEL, spec(90 * day));
     for number in [2, 3] {
         let node = &mut state.nodes[&NodeId::from_random(number)];
@@ -96,7 +96,7 @@ fn a_removed_node_is_shut_out_as_long_as_any_certificate_of_its_may_be_valid() {
 #[test]
 fn a_lone_node_has_nothing_to_go_on_from() {
     let mut lone = state();
-    lone.cluster.as_mut().unwrap().identity = None;
+    lone.cluster_mut().identity = None;
     assert_eq!(refound(&mut lone, OWN), Err(Refusal::NotOpen));
     assert_eq!(refound(&mut State::default(), OWN), Err(Refusal::NotOpen));
 }

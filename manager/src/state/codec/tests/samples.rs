@@ -197,7 +197,8 @@ pub fn commands() -> Vec<Command> {
 /// A state with one object of each kind.
 pub fn state() -> State {
     let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
-    let mut state = State { version: 21, cluster: Some(Cluster::new(CLUSTER, meta(), vec![pool])), ..State::default() };
+    let mut state =
+        State { version: 21, cluster: Some(Cluster::new(CLUSTER, meta(), vec![pool]).into()), ..State::default() };
     let node = Node::new(NODE, meta(), description(), NodeState::Ready);
     state.nodes.insert(NODE, node);
     let (id, meta) = (SERVICE, meta());
@@ -314,14 +315,14 @@ pub fn moving_state() -> State {
 pub fn held_state() -> State {
     let mut state = cluster_state();
     let held = [(Timestamp(12), std::time::Duration::from_secs(60))].into();
-    state.cluster = state.cluster.map(|cluster| Cluster { held, ..cluster });
+    state.cluster_mut().held = held;
     state
 }
 
 /// A state that knows a request that was carried out, and of certificates of before their life was shortened.
 pub fn request_state() -> State {
     let mut state = cluster_state();
-    state.cluster = state.cluster.map(|cluster| Cluster { certified: Timestamp(13), ..cluster });
+    state.cluster_mut().certified = Timestamp(13);
     state.requests.add(14);
     state
 }
@@ -337,13 +338,13 @@ pub fn lock_commands() -> Vec<Command> {
 /// A state of a cluster of several nodes: what the first golden file lacks.
 pub fn cluster_state() -> State {
     let mut state = State { version: 22, ..State::default() };
-    let cluster = Cluster::new(CLUSTER, meta(), Vec::new());
-    state.cluster = Some(Cluster {
+    let cluster = Cluster {
         spec: cluster_spec(),
         identity: Some(identity()),
         removed: [(NodeId::from_random(8), Timestamp(5))].into(),
-        ..cluster
-    });
+        ..Cluster::new(CLUSTER, meta(), Vec::new())
+    };
+    state.cluster = Some(cluster.into());
     let node = Node::new(NODE, meta(), description(), NodeState::Down);
     let (key, address) = (vec![4, 5, 6], "10.0.0.1".to_owned());
     state.nodes.insert(NODE, Node { spec: node_spec(), key, manager: Some(member()), address, ..node });
@@ -372,7 +373,7 @@ pub fn mesh_commands() -> Vec<Command> {
 /// A state with both.
 pub fn mesh_state() -> State {
     let mut state = cluster_state();
-    state.cluster = state.cluster.map(|cluster| Cluster { data_path_port: 7_000, ..cluster });
+    state.cluster_mut().data_path_port = 7_000;
     let end = MeshEnd {
         key: MeshKey::new([9; 32]),
         address: "2001:db8::9".parse().unwrap(),
@@ -492,7 +493,7 @@ pub fn level_commands() -> Vec<Command> {
 /// A state with what they set.
 pub fn level_state() -> State {
     let mut state = cluster_state();
-    state.cluster = state.cluster.map(|cluster| Cluster { level: 1, ..cluster });
+    state.cluster_mut().level = 1;
     if let Some(node) = state.nodes.get_mut(&NODE) {
         node.agent_key = vec![7, 8];
     }
@@ -552,7 +553,7 @@ pub fn firewall_state() -> State {
         Command::SetFirewallRule { clients, access } => Some(FirewallRule { clients, access: access? }),
         _ => None,
     });
-    state.cluster = state.cluster.map(|cluster| Cluster { firewall: rules.collect(), ..cluster });
+    state.cluster_mut().firewall = rules.collect();
     state
 }
 
