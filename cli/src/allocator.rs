@@ -1,6 +1,6 @@
 //! The daemon allocates with mimalloc, every other process with the C library's malloc (ADR 43).
 //!
-//! A manager copies parts of its state with every entry, and other threads free them: mimalloc does that much faster. A shim does next to
+//! A manager copies parts of its state with every entry, and other threads free them: mimalloc does that faster. A shim does next to
 //! nothing and is there once for each container: it is to have no second heap, and not to begin one.
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -40,7 +40,7 @@ pub struct DaemonArgs {
     /// Where sockets are
     #[arg(long, global = true, default_value = "/run/orca", value_name = "DIR")]
     run_dir: PathBuf,
-    /// What to log: error, warn, info, debug
+    /// What to log: error, warn, info, debug, or a list such as info,openraft=debug
     #[arg(long, default_value = LOG, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
     /// Where output of containers goes that don't say: json-file, local, journald, syslog, none
@@ -154,6 +154,8 @@ fn absolute(path: &Path) -> String {
 /// Runs the daemon until it is told to end, or installs it.
 pub fn run(args: DaemonArgs) -> Result<()> {
     let default = crate::logging::config(args.log_driver.as_deref(), &args.log_opt)?;
+    let filter = verbosity::filter(&args.log);
+    let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
     if let Some(Verb::Install(install)) = args.verb {
         // What is wrong with them is told now, and not by a unit that doesn't start.
         args.registries.settings()?;
@@ -177,8 +179,6 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "it needs root; try sudo".into() });
     }
-    let filter = verbosity::filter(&args.log);
-    let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
     verbosity::begin(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Error::Start { action: "run", reason: error.to_string() })?;
