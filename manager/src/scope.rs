@@ -59,7 +59,7 @@ impl Scope {
         if self.claims { Box::new(state.services.values()) } else { self.services(state) }
     }
 
-    /// The nodes that may need more addresses.
+    /// The nodes whose leases may have to change.
     pub fn nodes<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = NodeId> + 'a> {
         match self.everything {
             true => Box::new(state.nodes.keys().copied()),
@@ -116,6 +116,11 @@ impl Scope {
             if comes && !task.spec.network.attachments().is_empty() {
                 self.nodes.extend(task.node);
             }
+            // The node may lose its leases with this task.
+            let left = old.filter(|old| old.needs_networks() && !old.spec.network.attachments().is_empty());
+            if comes || !new.is_some_and(|new| new.needs_networks()) {
+                self.nodes.extend(left.and_then(|old| old.node));
+            }
             // What it used its service uses too, while that is as it was when the task was made.
             let is_declared = |service: &Service| service.spec_version == task.spec_version;
             if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
@@ -140,6 +145,8 @@ impl Scope {
                 _ => false,
             };
             self.claims |= !declares_the_same;
+            // A service that is pinned to a node holds that node's leases.
+            self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
             self.released |= old.is_some() && !declares_the_same;
         }
     }

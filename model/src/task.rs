@@ -151,6 +151,11 @@ impl Task {
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running
     }
+
+    /// Returns whether the task's node still needs the task's networks: its container runs, is stopping, or may start.
+    pub fn needs_networks(&self) -> bool {
+        !self.status.state.is_terminal()
+    }
 }
 
 /// The frozen part of a service's spec.

@@ -21,6 +21,8 @@ pub const SHARED: &str = "shared";
 pub const PRIVATE: &str = "private";
 /// The service that runs on the victim only, and its secret.
 pub const DB: &str = "db";
+/// A service in the private network that ran on the attacker's node before the attack.
+const JOB: &str = "job";
 
 /// What an honest worker says about itself.
 pub fn description(node: NodeId) -> NodeDescription {
@@ -49,8 +51,30 @@ impl Scenario {
         this.world.commit(Author::Nodes, vec![Command::NodeLeft { node: this.departed }]);
         declare(&mut this.world);
         (0..5).for_each(|_| this.advance());
+        this.run_job_on_attacker();
         this.mutant = mutant;
         this
+    }
+
+    /// Runs a task in the private network on the attacker's node, then removes its service. The access must end with it.
+    fn run_job_on_attacker(&mut self) {
+        let mut spec = service(JOB, &[PRIVATE]);
+        spec.placement.constraints.extend(format!("node.id=={}", self.attacker).parse::<model::Constraint>().ok());
+        let ids = IdSource::new(self.world.random.bits());
+        self.world.commit(Author::User, vec![Command::CreateService { spec, ids }]);
+        (0..5).for_each(|_| self.advance());
+        let networks = self.assignments_of(self.attacker).networks;
+        assert!(networks.values().any(|network| network.name == PRIVATE), "the job was not scheduled");
+
+        let job = self.world.state().service_named(JOB).map(|job| (job.id, job.meta.version));
+        let (service, seen) = job.expect("the job was created");
+        self.world.commit(Author::User, vec![Command::WithdrawService { service, seen }]);
+        self.advance();
+        for task in self.tasks_on(self.attacker).into_iter().filter(|task| task.service == service) {
+            let status = TaskStatus { state: TaskState::Shutdown, revision: 1, ..TaskStatus::default() };
+            self.send_status(self.attacker, task.id, status);
+        }
+        (0..5).for_each(|_| self.advance());
     }
 
     fn label(&mut self, node: NodeId) {
@@ -116,17 +140,18 @@ fn open(world: &mut World) {
     world.commit(Author::User, vec![Command::OpenCluster(Box::new(open))]);
 }
 
+fn service(name: &str, networks: &[&str]) -> Box<ServiceSpec> {
+    let on = |network: &&str| AttachmentSpec { network: (*network).into(), ..AttachmentSpec::default() };
+    let network = NetworkMode::Networks(networks.iter().map(on).collect());
+    let mut spec = Box::new(ServiceSpec { name: name.into(), network, ..ServiceSpec::default() });
+    spec.container.image = "image".into();
+    spec
+}
+
 fn declare(world: &mut World) {
     let mut ids = || IdSource::new(world.random.bits());
     let network = |name: &str, attachable| {
         Box::new(NetworkSpec { name: name.into(), attachable, driver: "overlay".into(), ..NetworkSpec::default() })
-    };
-    let service = |name: &str, networks: &[&str]| {
-        let on = |network: &&str| AttachmentSpec { network: (*network).into(), ..AttachmentSpec::default() };
-        let network = NetworkMode::Networks(networks.iter().map(on).collect());
-        let mut spec = Box::new(ServiceSpec { name: name.into(), network, ..ServiceSpec::default() });
-        spec.container.image = "image".into();
-        spec
     };
     let (name, data) = (DB.to_owned(), SecretData::new(b"canary".to_vec()));
     let secret = SecretSpec { name, labels: Default::default(), stack: None, data, template: false };

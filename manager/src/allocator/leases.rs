@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{IpSubnet, Network, NetworkId, NodeId, Task};
+use model::{IpSubnet, Network, NetworkId, NodeId, Service, Task};
 
 use super::endpoints::fixed_addresses;
 use crate::scope::Scope;
@@ -22,7 +22,7 @@ const SERVICES: u8 = 4;
 /// Addresses kept for standalone containers on each node; fewer where the network is small.
 const SPARE: u128 = 8;
 
-/// Leases as many parts as a node's tasks need; parts are never taken back while the node may hold addresses of them.
+/// Leases as many address blocks as each node's tasks need, and releases the leases that workers no longer need.
 pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
     let mut needs: BTreeMap<(NetworkId, NodeId), u128> = BTreeMap::new();
     let attachable: Vec<&Network> = state.networks.values().filter(|network| network.spec.attachable).collect();
@@ -43,6 +43,8 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
             }
         }
     }
+    needs.retain(|(network, node), _| state.networks.get(network).is_some_and(|it| may_hold_lease(state, it, *node)));
+    release(state, scope, commands);
     if needs.is_empty() {
         return;
     }
@@ -76,6 +78,34 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
             commands.push(Command::SetLease { network: network.id, node, blocks, seen: network.meta.version });
         }
     }
+}
+
+/// Releases leases that their nodes may no longer hold.
+fn release(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
+    for node in scope.nodes(state).filter(|node| state.is_worker(*node)) {
+        for network in state.networks.values().filter(|network| network.leases.contains_key(&node)) {
+            if !may_hold_lease(state, network, node) {
+                let seen = network.meta.version;
+                commands.push(Command::SetLease { network: network.id, node, blocks: Vec::new(), seen });
+            }
+        }
+    }
+}
+
+/// Returns whether `node` may have a lease in `network`.
+///
+/// A lease gives access to the whole network, so a worker has one only while it has a reason to be there. Managers are
+/// trusted and keep their leases.
+fn may_hold_lease(state: &State, network: &Network, node: NodeId) -> bool {
+    let is_pinned = |service: &Service| {
+        !service.removing
+            && service.spec.placement.node == Some(node)
+            && service.spec.network.attachments().iter().any(|it| !it.local && it.network == network.spec.name)
+    };
+    !state.is_worker(node)
+        || state.may_attach(network, node)
+        || state.tasks_on(node).any(|task| task.needs_networks() && uses(state, task).any(|id| id == network.id))
+        || state.services_on(&network.spec.name).any(is_pinned)
 }
 
 fn uses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = NetworkId> + 'a {

@@ -182,9 +182,14 @@ impl State {
     ///
     /// That lets the node into the network. The networks of `up`, which runs on managers, are therefore closed to workers.
     pub fn may_attach(&self, network: &Network, node: NodeId) -> bool {
-        let is_open = self.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
-        let is_worker = is_open && self.nodes.get(&node).is_some_and(|node| node.spec.role == model::NodeRole::Worker);
-        network.spec.attachable && (!is_worker || network.spec.stack.is_none() || network.spec.driver == "overlay")
+        let is_shared = network.spec.stack.is_none() || network.spec.driver == "overlay";
+        network.spec.attachable && (is_shared || !self.is_worker(node))
+    }
+
+    /// Returns whether `node` is a worker of a swarm. The only node of a standalone daemon is not.
+    pub fn is_worker(&self, node: NodeId) -> bool {
+        let is_swarm = self.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+        is_swarm && self.nodes.get(&node).is_some_and(|node| node.spec.role == model::NodeRole::Worker)
     }
 
     /// Returns the cluster network of an attachment. A node-local network has none, even if a cluster network has its name.

@@ -236,6 +236,51 @@ fn workers_are_not_let_into_the_networks_of_compose_projects() {
     assert_eq!(nodes("shared"), [node(1), node(2)]);
 }
 
+/// Starts one task of `web` on worker 1, in a network that is not attachable.
+fn cluster_with_private_network() -> World {
+    let mut world = cluster(Vec::new());
+    let mut web = ServiceSpec { network: NetworkMode::Networks(vec![on("private")]), ..service("web") };
+    web.placement.constraints.push(format!("node.id=={}", node(1)).parse().unwrap());
+    let networks = vec![NetworkSpec { attachable: false, ..network("private", &[]) }];
+    world
+        .take([Command::WithdrawService { service: world.service("web").id, seen: world.service("web").meta.version }]);
+    world.converge();
+    world.up(Stack { networks, ..stack([web]) }).unwrap();
+    world.converge();
+    world
+}
+
+fn is_in_private_network(world: &World, number: u128) -> bool {
+    assignments(&world.state, node(number)).networks.values().any(|network| network.name == "private")
+}
+
+#[test]
+fn a_worker_leaves_a_network_when_its_last_task_there_has_stopped() {
+    let mut world = cluster_with_private_network();
+    assert!(is_in_private_network(&world, 1) && !is_in_private_network(&world, 2));
+
+    world.update("web", |spec| spec.placement.constraints = vec![format!("node.id=={}", node(2)).parse().unwrap()]);
+    world.settle();
+    assert!(is_in_private_network(&world, 1), "a stopping task still needs its network");
+    world.converge();
+    assert!(!is_in_private_network(&world, 1) && is_in_private_network(&world, 2));
+    assert!(assignments(&world.state, node(1)).endpoints.values().all(|endpoint| endpoint.networks.is_empty()));
+}
+
+#[test]
+fn a_pinned_service_keeps_its_worker_in_the_network_until_it_is_removed() {
+    let mut world = cluster_with_private_network();
+    world.update("web", |spec| {
+        (spec.placement.node, spec.mode) = (Some(node(1)), ServiceMode::Replicated { replicas: 0 })
+    });
+    world.converge();
+    assert!(is_in_private_network(&world, 1));
+
+    world.update("web", |spec| spec.placement.node = None);
+    world.converge();
+    assert!(!is_in_private_network(&world, 1));
+}
+
 #[test]
 fn a_local_attachment_does_not_join_the_cluster_network_of_that_name() {
     let world = cluster(vec![AttachmentSpec { local: true, aliases: vec!["db".into()], ..on(NET) }]);

@@ -139,6 +139,8 @@ impl Draft<'_> {
         self.check_blocks(&network, node, blocks)?;
         if blocks.is_empty() {
             network.leases.remove(&node);
+            // A granted claim is a route to the node, which must end with the lease.
+            network.claims.retain(|claim| claim.node != node);
         } else {
             network.leases.insert(node, blocks.to_vec());
         }
