@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
-/// What can be in the replicated log, for `src/levels.rs`: a line `MESSAGE` for each message, below it `NUMBER NAME [MESSAGE]` for its fields.
+/// Writes the schema of the Raft log for `src/feature_level.rs`: a line `MESSAGE` per message, followed by a line
+/// `NUMBER NAME [MESSAGE]` per field.
 fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error::Error>> {
     let mut messages = BTreeMap::new();
     let mut rest: Vec<_> = Vec::new();
@@ -24,7 +25,7 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
         let Some(message) = messages.get(name).filter(|_| seen.insert(name)) else { continue };
         writeln!(text, "{}", name.trim_start_matches(".orca."))?;
         for field in &message.field {
-            // Enumerations have names of types, too.
+            // Enum fields also have a type name, so check that it names a message.
             let inner = messages.get_key_value(field.type_name()).map(|(inner, _)| inner.as_str());
             let shown = inner.map(|inner| inner.trim_start_matches(".orca.")).unwrap_or_default();
             writeln!(text, " {} {} {shown}", field.number(), field.name())?;
@@ -52,8 +53,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(protos, ["proto"])?;
     write_log_fields(&descriptors)?;
-    // BTreeMap keeps map fields in one order, so that equal values have equal bytes.
-    // What holds a secret's content has a Debug of its own, in src/convert/secret.rs.
+    // `BTreeMap` gives map fields a stable order, so that equal values encode to equal bytes. Messages that hold
+    // secrets have a custom `Debug` in `src/convert/secret.rs`.
     let secret = [
         "orca.types.v1.SecretSpec",
         "orca.types.v1.AssignmentsDiff",
@@ -68,7 +69,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.swarm.v1.IssueRequest",
         "orca.image.v1.BuildStart",
     ];
-    // Streams of bytes are handed on without being copied.
+    // Use `Bytes` for stream data, so that it is forwarded without copying.
     let streams = [".orca.node.v1.StreamOutput", ".orca.node.v1.AttachInput", ".orca.node.v1.ExecInput"];
     let build = streams.into_iter().fold(tonic_prost_build::configure(), |build, path| build.bytes(path));
     build.btree_map(".").skip_debug(secret).compile_fds(descriptors)?;

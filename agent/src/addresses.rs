@@ -1,28 +1,31 @@
-//! Which address a container gets. Pure.
+//! IP address allocation for containers. Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::IpSubnet;
 
-/// Why there is no address.
+/// The reason why an IP address could not be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoAddress {
-    /// Every address of the blocks is in use.
+    /// All addresses in the node's address blocks are in use.
     #[error("all addresses of its blocks are in use; remove containers, or give the network a larger subnet")]
     Exhausted,
-    /// A fixed address is somebody else's.
+    /// The requested static address is already in use.
     #[error("address {0} is in use")]
     Taken(IpAddr),
-    /// A fixed address that no container can have.
+    /// The requested static address is outside the subnets, or is a network or broadcast address.
     #[error("address {0} is not a usable address of the network's subnets")]
     Outside(IpAddr),
 }
 
-/// The lowest free address of the blocks, or the fixed one; all are of one family. The first and last address of a subnet are nobody's.
+/// Returns `fixed` if it is given, otherwise the lowest free address in `blocks`.
+///
+/// All arguments must be of the same address family. The first and last address of a subnet are never allocated, unless
+/// the subnet has at most two addresses.
 ///
 /// # Errors
-/// [`NoAddress`].
+/// Returns [`NoAddress`] if the blocks are exhausted, or if `fixed` is in use or unusable.
 pub fn choose(
     subnets: &[IpSubnet],
     blocks: &[IpSubnet],
@@ -46,7 +49,7 @@ pub fn choose(
     candidates.find(|address| usable(address) && !used.contains(address)).ok_or(NoAddress::Exhausted)
 }
 
-/// The node's own address in a subnet: the first usable one of its blocks there.
+/// Returns the node's gateway address in `subnet`: the first free, usable address of the node's blocks in that subnet.
 pub fn gateway(subnet: IpSubnet, blocks: &[IpSubnet], used: &BTreeSet<IpAddr>) -> Option<IpAddr> {
     let blocks: Vec<_> = blocks.iter().filter(|block| subnet.contains(block.network())).copied().collect();
     choose(&[subnet], &blocks, used, None).ok()

@@ -1,4 +1,4 @@
-//! The agent as a whole: what is opened in which order, and the loops that run until it ends.
+//! Agent startup and shutdown, and the background loops that run in between.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,63 +25,63 @@ use crate::network::{Networks, Repairs};
 use crate::paths::Paths;
 use crate::session::{CurrentId, Managers, MessageId, Session, SessionStatus, Told};
 
-/// Commands of programs that outlive the daemon.
+/// Builds the commands for the agent's helper processes, which may outlive the daemon.
 pub trait Programs: Send + Sync {
-    /// Runs the shim of a bundle: no standard input, standard output a pipe.
+    /// Returns the command that runs the shim for `bundle`, with no stdin and a piped stdout.
     fn shim(&self, bundle: &std::path::Path) -> std::process::Command;
-    /// Cleans up after a dead shim: standard error a pipe.
+    /// Returns the command that cleans up after a dead shim, with a piped stderr.
     fn cleanup(&self, bundle: &std::path::Path) -> std::process::Command;
-    /// Works on a container's files ([`crate::files`]); its standard streams are pipes.
+    /// Returns the command that runs the file helper ([`crate::files`]), with all standard streams piped.
     fn files(&self) -> std::process::Command;
-    /// Runs netd for a run directory.
+    /// Returns the command that runs netd for `run_dir`.
     fn netd(&self, run_dir: &std::path::Path) -> std::process::Command;
 }
 
-/// How to start an agent.
+/// The configuration for starting an [`Agent`].
 pub struct AgentConfig {
-    /// Survives a restart of the machine.
+    /// The directory for state that must survive a reboot.
     pub data_dir: PathBuf,
-    /// Sockets, namespaces, secrets; need not survive.
+    /// The directory for sockets, namespaces and secrets. It does not need to survive a reboot.
     pub run_dir: PathBuf,
-    /// Where managers are.
+    /// The current addresses of the managers.
     pub managers: watch::Receiver<Managers>,
-    /// How it stands with them.
+    /// The channel on which the agent publishes the status of its manager session.
     pub session: watch::Sender<SessionStatus>,
-    /// Who unpacks layers.
+    /// The unpacker for image layers.
     pub unpacker: Unpacker,
-    /// Programs that outlive the daemon.
+    /// The commands for helper processes.
     pub programs: Arc<dyn Programs>,
-    /// Subnet of the node's own network, which standalone containers are on by default; another one where the host has
-    /// that.
+    /// The subnet of the default bridge network for standalone containers. Another subnet is chosen if the host already
+    /// uses this subnet.
     pub bridge_subnet: IpSubnet,
-    /// How output is kept.
+    /// The node's logging configuration.
     pub logging: Logging,
-    /// Programs that are OCI runtimes, by the name that a container asks for them with.
+    /// The paths of additional OCI runtimes, keyed by runtime name.
     pub runtimes: BTreeMap<String, PathBuf>,
-    /// Whose subordinate ids containers have instead of the host's, and whether binds are shown with them.
+    /// The `--userns-remap` configuration, or `None` if containers use the host's user IDs.
     pub users: Option<UsersConfig>,
-    /// Where device specifications are; `None`: /etc/cdi and /var/run/cdi.
+    /// The directories that contain CDI specifications. `None` selects `/etc/cdi` and `/var/run/cdi`.
     pub cdi: Option<Vec<PathBuf>>,
-    /// How it talks to registries.
+    /// The registry client settings.
     pub registries: image::registry::Settings,
-    /// What the node says of itself (`engine.labels`).
+    /// The node's engine labels (`engine.labels`).
     pub labels: BTreeMap<String, String>,
-    /// So many of each kind of things it has that services may ask for.
+    /// The generic resources that services can reserve on this node, as a count per kind.
     pub generic: BTreeMap<String, u64>,
 }
 
-/// Users of containers.
+/// The user namespace remapping configuration (`--userns-remap`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsersConfig {
-    /// `default`, `USER[:GROUP]` or `UID[:GID]`.
+    /// The user whose subordinate IDs are used: `default`, `USER[:GROUP]` or `UID[:GID]`.
     pub remap: String,
-    /// Show binds as if the container's ids were the host's.
+    /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
     pub idmapped_binds: bool,
-    /// Where passwd, group, subuid and subgid are: /etc.
+    /// The directory that contains `passwd`, `group`, `subuid` and `subgid`, normally `/etc`.
     pub databases: PathBuf,
 }
 
-/// The subnet of [`AgentConfig::bridge_subnet`] where nothing else is asked for: outside of Docker's and the cluster's pools.
+/// The default for [`AgentConfig::bridge_subnet`]. It lies outside the address pools of both Docker and the cluster.
 pub const BRIDGE_SUBNET: &str = "172.30.0.0/16";
 
 /// A running agent.
@@ -97,11 +97,12 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Takes the data directory, goes on with the containers of an earlier daemon, and starts the loops. Returns when the
-    /// state of every container is known.
+    /// Locks the data directory, recovers the containers of the previous daemon, and starts the background loops.
+    /// Returns once the state of every container is known.
     ///
     /// # Errors
-    /// [`Error::DataDirInUse`](crate::Error::DataDirInUse); what is wrong with the data directory.
+    /// Returns [`Error::DataDirInUse`](crate::Error::DataDirInUse) if another daemon holds the data directory. Also
+    /// fails if the directory's contents cannot be read.
     pub async fn start(config: AgentConfig) -> Result<Self> {
         let AgentConfig {
             data_dir,
@@ -210,49 +211,49 @@ impl Agent {
         Ok(Self { identity, current_id, description, paths: own_paths, containers, networks, loops, services })
     }
 
-    /// This node's local id.
+    /// Returns this node's local ID, which does not change when the node joins a cluster.
     pub fn local_id(&self) -> NodeId {
         self.identity.id
     }
 
-    /// This node's id in its cluster, now and after later joins.
+    /// Returns a handle to this node's cluster ID. The handle stays current after later joins.
     pub fn current_id(&self) -> CurrentId {
         self.current_id.clone()
     }
 
-    /// What names of this node's devices, cgroups and tables begin with.
+    /// Returns the key that prefixes the names of this node's network interfaces, cgroups and nftables tables.
     pub fn key(&self) -> &NodeKey {
         &self.identity.key
     }
 
-    /// What it says of itself.
+    /// Returns the description that this node reports to managers.
     pub fn description(&self) -> &NodeDescription {
         &self.description
     }
 
-    /// Its containers.
+    /// Returns the node's container manager.
     pub fn containers(&self) -> &Containers {
         &self.containers
     }
 
-    /// Its network.
+    /// Returns the node's network controller.
     pub fn networks(&self) -> &Arc<Networks> {
         &self.networks
     }
 
-    /// What this node answers when the cluster's managers call it.
+    /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
     pub fn answer_managers(&self, services: Routes) {
         self.services.send_replace(Some(services));
     }
 
-    /// Gives back what belongs to no container: the secrets' file system and the node's own cgroups. For a reset, when no
-    /// container is left.
+    /// Releases node-wide resources, such as the secrets tmpfs and the node's cgroups. Called during a reset, after all
+    /// containers are removed.
     pub fn clean_up(&self) {
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::keep_no_longer_apart(&dir);
         }
-        // Mounted on only in mount namespaces of shims.
+        // The staging directory only has mounts inside the shims' mount namespaces.
         let _ = std::fs::remove_dir(executor::stage(&self.identity.key));
         let name = format!("orca-{}", self.identity.key);
         let Ok(hierarchies) = std::fs::read_dir("/sys/fs/cgroup") else { return };
@@ -262,10 +263,10 @@ impl Agent {
         }
     }
 
-    /// Ends the loops; containers, their shims and netd run on. Everything is on disk when this returns.
+    /// Stops the background loops and flushes all state to disk. Containers, their shims and netd keep running.
     ///
     /// # Errors
-    /// [`Error::Database`](crate::Error::Database).
+    /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
     pub async fn shutdown(mut self) -> Result<()> {
         self.loops.shutdown().await;
         self.containers.abandon().await;
@@ -273,7 +274,7 @@ impl Agent {
     }
 }
 
-/// Networks come and go on a node as its managers assign them.
+/// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
 fn tell_of_networks(containers: &Containers, before: &Assignments, now: &Assignments) {
     let tell = |action: &str, network: &model::NetworkAssignment| {
         let more = [("name", network.name.clone()), ("type", "bridge".into())];
@@ -287,7 +288,7 @@ fn tell_of_networks(containers: &Containers, before: &Assignments, now: &Assignm
     only(now, before, "create");
 }
 
-/// Tells the network where other nodes reach this one, whenever that changes.
+/// Passes the node's advertise address to the network controller whenever it changes.
 async fn follow_address(networks: Arc<Networks>, mut managers: watch::Receiver<Managers>) {
     let mut known = managers.borrow_and_update().reached;
     while managers.changed().await.is_ok() {
@@ -299,8 +300,10 @@ async fn follow_address(networks: Arc<Networks>, mut managers: watch::Receiver<M
     }
 }
 
-/// Reconciles whenever assignments or containers change: until a manager is heard, with the assignments that an earlier daemon was
-/// given. Where none were kept nothing is decided before, and containers go on as their records say.
+/// Reconciles containers whenever the assignments or the containers change.
+///
+/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, it does
+/// not reconcile, and containers follow their own records.
 async fn work(
     containers: Containers,
     networks: Arc<Networks>,
@@ -316,7 +319,7 @@ async fn work(
             if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
                 known = Some(assigned.clone());
                 let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.keeps_contents);
-                // Before anything that follows from them is written.
+                // Save the assignments before writing any state that is derived from them.
                 containers.db().save_assigned(&assigned, with_contents);
                 contents.send_replace(assigned.clone());
                 let before = networks.assigned();
@@ -348,7 +351,8 @@ async fn work(
     }
 }
 
-/// Removes a cgroup and those in it that `--cgroup-parent` made. Only empty ones go; what is in use is not ours to end here.
+/// Removes a cgroup and the child cgroups created for `--cgroup-parent`. Cgroups that are still in use are left in
+/// place.
 fn remove_empty(cgroup: &std::path::Path) {
     for entry in std::fs::read_dir(cgroup).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {

@@ -1,4 +1,5 @@
-//! Reading and writing that waits, also where whoever shares a pipe or a terminal has made it non-blocking for all (open(2)).
+//! Blocking reads and writes that also work if another process has set `O_NONBLOCK` on a shared pipe or terminal
+//! (open(2)).
 
 use std::fs::File;
 use std::io;
@@ -6,10 +7,10 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 
-/// Reads or writes, and waits until that can be done.
+/// Runs the read or write in `attempt`, polling `file` until the operation no longer blocks.
 ///
 /// # Errors
-/// Those of `attempt`, but for EAGAIN and EINTR.
+/// Returns any error from `attempt` other than `EAGAIN` and `EINTR`.
 pub fn transfer<T>(file: &File, ready: PollFlags, mut attempt: impl FnMut() -> Result<T, Errno>) -> io::Result<T> {
     loop {
         match attempt() {
@@ -20,10 +21,10 @@ pub fn transfer<T>(file: &File, ready: PollFlags, mut attempt: impl FnMut() -> R
     }
 }
 
-/// Writes all of it, by [`transfer`].
+/// Writes all of `bytes` to `file`, blocking even if the file is non-blocking.
 ///
 /// # Errors
-/// Those of write(2).
+/// Returns the errors of write(2).
 pub fn write_all(file: &File, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match transfer(file, PollFlags::OUT, || rustix::io::write(file, bytes))? {

@@ -1,6 +1,8 @@
-//! Pipes between a client on this machine and a shim, by which the bytes of an exec go past the daemon (ADR 39).
+//! The exec fast path: pipes that connect a local client directly to a shim, so that exec I/O skips the daemon (ADR
+//! 39).
 //!
-//! Who connects to the [`Desk`] gets an [`Offer`]: one end of two new pipes, and a ticket for the other ends, which an exec may name.
+//! A client that connects to the [`Desk`] receives [`Offer`]: one end each of two new pipes, and a ticket for the other
+//! ends. The client then passes the ticket in its exec request.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,23 +24,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::unix::pipe::Receiver;
 use tokio::net::{UnixListener, UnixStream};
 
-/// How long a client waits for an offer, and the desk for descriptors to become free.
+/// How long a client waits to receive its pipes, and how long the broker waits for free file descriptors after `accept`
+/// fails.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Output that is read at once.
+/// The size of the output read buffer, in bytes.
 const CHUNK: usize = 256 * 1024;
-/// Smaller frames are copied: pieces that are moved are not joined, and a few short lines would fill a pipe.
+/// The minimum frame size for splice(2). Smaller frames are copied, because spliced buffers are not merged and a few
+/// short lines would fill a pipe.
 const WORTH_MOVING: usize = 16 * 1024;
 
-/// One side's ends: of the pipe for input, and of that for output.
+/// One side's ends of the input pipe and the output pipe, in that order.
 pub type Ends = [OwnedFd; 2];
 type Ticket = [u8; 32];
 
-/// Where the desk is of the daemon that takes commands at `socket`.
+/// Returns the path of the pipe broker's socket, given the daemon's API `socket`.
 pub fn beside(socket: &Path) -> PathBuf {
     socket.with_extension("exec")
 }
 
-/// Keeps the shim's ends for as long as the client stays connected.
+/// Hands out exec pipes to local clients, and holds the shim's ends while the client stays connected.
 #[derive(Debug, Default)]
 pub struct Desk(Mutex<BTreeMap<Ticket, Ends>>);
 
@@ -47,11 +51,11 @@ impl Desk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes an offer to everybody who comes.
+    /// Accepts connections and sends each client a pair of pipes.
     pub async fn serve(self: Arc<Self>, listener: UnixListener) {
         loop {
             match listener.accept().await {
-                // A client that gets none does without.
+                // Ignore failures: a client without pipes streams through the daemon instead.
                 Ok((client, _)) => drop(tokio::spawn(self.clone().offer(client))),
                 Err(_) => tokio::time::sleep(PATIENCE).await,
             }
@@ -63,19 +67,19 @@ impl Desk {
         let ((stdin, feed), (follow, output)) = (io::pipe().ok()?, io::pipe().ok()?);
         self.kept().insert(ticket, [stdin.into(), output.into()]);
         if send(&mut client, &ticket, [feed.into(), follow.into()]).await.is_ok() {
-            // It says nothing; it goes.
+            // The client sends nothing, so this read waits until it disconnects.
             let _ = client.read_u8().await;
         }
         self.redeem(&ticket).map(drop)
     }
 
-    /// The shim's ends, once.
+    /// Removes and returns the shim's pipe ends for `ticket`. Each ticket can be redeemed once.
     pub fn redeem(&self, ticket: &[u8]) -> Option<Ends> {
         self.kept().remove(ticket)
     }
 }
 
-/// Sends `bytes`, and gives `ends` away with them.
+/// Sends `bytes` on `stream`, passing `ends` along with `SCM_RIGHTS`.
 pub(crate) async fn send(stream: &mut UnixStream, bytes: &[u8], ends: Ends) -> io::Result<()> {
     let attempt = || {
         let ends = ends.each_ref().map(AsFd::as_fd);
@@ -88,10 +92,10 @@ pub(crate) async fn send(stream: &mut UnixStream, bytes: &[u8], ends: Ends) -> i
     stream.write_all(&bytes[sent..]).await
 }
 
-/// The client's ends, before it is known whether a shim has the others.
+/// The client's pipe ends, before it is known whether a shim has accepted the other ends.
 #[derive(Debug)]
 pub struct Offer {
-    /// For the start of the exec.
+    /// The ticket to include in the exec start request.
     pub ticket: Ticket,
     desk: UnixStream,
     input: OwnedFd,
@@ -99,10 +103,11 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// That of the daemon that takes commands at `socket`, if it makes one.
+    /// Requests pipes from the daemon whose API socket is `socket`. Returns `None` if the daemon does not provide them.
     pub async fn fetch(socket: &Path) -> Option<Self> {
         let desk = UnixStream::connect(beside(socket)).await.ok()?;
-        // Beside a socket that is forwarded to /tmp anybody may listen.
+        // If the socket is forwarded into `/tmp`, any user could listen next to it. Trust only root and the current
+        // user.
         desk.peer_cred().ok().filter(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))?;
         let mut ticket = Ticket::default();
         let receive = desk.async_io(Interest::READABLE, || {
@@ -118,27 +123,29 @@ impl Offer {
         Some(Self { ticket, desk, input, output: Receiver::from_owned_fd(output).ok()? })
     }
 
-    /// Once the exec has started: its input and output, if its shim has taken the pipes.
+    /// Returns the exec's input and output, or `None` if the shim did not accept the pipes. Call this after the exec
+    /// has started.
     pub async fn taken(mut self) -> Option<(OwnedFd, Output)> {
-        // Ends that nobody has asked for are closed by this, as are those that a shim does not know of.
+        // Disconnecting makes the broker close unredeemed ends. A shim without fast path support closes its ends too.
         drop(self.desk);
         self.output.read_exact(&mut [0; HEADER]).await.ok()?;
         Some((self.input, Output(self.output)))
     }
 }
 
-/// The first part of a process's output; the rest comes through the daemon.
+/// The part of a process's output that arrives on the fast path. Any remaining output arrives through the daemon.
 #[derive(Debug)]
 pub struct Output(Receiver);
 
 impl Output {
-    /// Writes it to these files until the pipe ends, which it may within a frame. The thread waits for who reads them.
+    /// Copies the output to `stdout` and `stderr` until the pipe closes, which may happen mid-frame. Blocks the thread
+    /// while a destination is full.
     ///
     /// # Errors
-    /// Those of reading and writing.
+    /// Returns any read or write error.
     pub async fn follow(mut self, stdout: Option<&File>, stderr: Option<&File>) -> io::Result<()> {
         let (mut header, mut buffer) = ([0; HEADER], vec![0; CHUNK]);
-        // A header is written at once, so it comes whole.
+        // Headers are written atomically, so a single read returns a complete header.
         while self.0.read(&mut header).await? == HEADER {
             let [length @ .., kind] = header;
             let mut owed = (u32::from_be_bytes(length) as usize).saturating_sub(1);
@@ -147,7 +154,7 @@ impl Output {
             while owed > 0 {
                 let count = match pipe.map(|pipe| splice(&self.0, None, pipe, None, owed, SpliceFlags::NONBLOCK)) {
                     Some(Ok(count)) => count,
-                    // Copying a little waits for whichever side is not ready.
+                    // One side is not ready. A small copy waits for that side.
                     Some(Err(Errno::AGAIN)) => self.copy(&mut buffer[..owed.min(PIPE_BUF)], file).await?,
                     _ => self.copy(&mut buffer[..owed.min(CHUNK)], file).await?,
                 };

@@ -1,4 +1,5 @@
-//! Connections that managers call for: this node opens each, and answers its own API on it as far as that is for others.
+//! Reverse tunnels. When a manager asks for a connection, this node dials the manager and serves the remotely
+//! accessible part of the node API over it.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,22 +22,22 @@ use tower_service::Service;
 use crate::session::{CONNECT, Managers};
 use crate::{Error, Result};
 
-/// Most connections at once. Managers ask for fewer.
+/// The maximum number of concurrent tunnels. Managers request fewer than this.
 const MAX: usize = 256;
 
-/// Opens connections, which end with it.
+/// Opens reverse tunnels to managers. Dropping it closes all of them.
 pub struct Carrier {
     services: watch::Receiver<Option<Routes>>,
     open: Mutex<JoinSet<()>>,
 }
 
 impl Carrier {
-    /// Answers with these services, once they are there.
+    /// Creates a tunnel opener that serves `services` once they are available.
     pub fn new(services: watch::Receiver<Option<Routes>>) -> Self {
         Self { services, open: Mutex::default() }
     }
 
-    /// Opens the connection that a call is for, at the manager of the session that it has come in.
+    /// Opens the tunnel requested by `call`, dialing the manager of the session that delivered the request.
     pub fn open(&self, managers: Managers, failures: usize, call: Call) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         while open.try_join_next().is_some() {}
@@ -62,10 +63,10 @@ async fn answer(
     let broken = |reason: &str| Error::Session(reason.to_owned());
     let known = services.wait_for(Option::is_some).await.ok().and_then(|known| known.clone());
     let services = known.ok_or_else(|| broken("the agent is shutting down"))?;
-    // A connection of its own: who reads slowly must not hold up assignments and heartbeats.
+    // Use a dedicated connection, so that a slow reader cannot block assignments and heartbeats.
     let mut client = dispatcher_client(managers.connect(failures, CONNECT).await?);
     let (outgoing, pieces) = mpsc::channel(PIECES);
-    // The channel is new and empty.
+    // This cannot fail, because the channel is new and empty.
     let _ = outgoing.try_send(Piece { data: ticket });
     let incoming = client.carry(ReceiverStream::new(pieces)).await.map_err(|status| broken(status.message()))?;
     let (stream, moved) = carried::carry(incoming.into_inner(), outgoing, |piece| piece);
@@ -85,7 +86,7 @@ fn tower_layer(services: Routes) -> impl tower::Layer<Routes, Service = ForOther
     tower::layer::layer_fn(move |_: Routes| ForOthers { services: services.clone() })
 }
 
-/// The services, as far as they are for others.
+/// Wraps the node's services and rejects calls that are not allowed from other nodes.
 #[derive(Clone)]
 struct ForOthers {
     services: Routes,

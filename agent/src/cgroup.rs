@@ -1,4 +1,5 @@
-//! Where the kernel keeps a container's limits and counts what it uses, on cgroup v1, hybrid and v2 hosts. (cgroups(7))
+//! Access to a container's cgroup, which holds its limits and usage counters, on cgroup v1, hybrid and v2 hosts
+//! (cgroups(7)).
 
 pub mod reservation;
 mod settings;
@@ -14,14 +15,14 @@ use crate::{Error, Result};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// The cgroup hierarchies of this host: the controllers of each (none: version 2) and where it is mounted.
+/// The host's cgroup hierarchies, each with its controllers (empty for v2) and its mount point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hierarchies {
     unified: bool,
     mounts: Vec<(Vec<String>, PathBuf)>,
 }
 
-/// One container's directories.
+/// The cgroup directories of one container.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     hierarchies: &'static Hierarchies,
@@ -29,7 +30,7 @@ pub struct Cgroup {
 }
 
 impl Hierarchies {
-    /// They don't change while the host runs.
+    /// Returns the host's hierarchies. They do not change while the host is running, so the result is cached.
     fn of_host() -> &'static Self {
         static HOST: OnceLock<Hierarchies> = OnceLock::new();
         HOST.get_or_init(|| {
@@ -40,10 +41,10 @@ impl Hierarchies {
     }
 }
 
-/// CGROUP2_SUPER_MAGIC of linux/magic.h.
+/// `CGROUP2_SUPER_MAGIC` from `linux/magic.h`.
 const CGROUP2_MAGIC: rustix::fs::FsWord = 0x6367_7270;
 
-/// The hierarchies in the text of `/proc/self/mountinfo`. (proc(5))
+/// Parses the cgroup hierarchies from the contents of `/proc/self/mountinfo` (proc(5)).
 fn mounts(mountinfo: &str) -> Vec<(Vec<String>, PathBuf)> {
     let mut found: Vec<(Vec<String>, PathBuf)> = Vec::new();
     for line in mountinfo.lines() {
@@ -62,17 +63,17 @@ fn mounts(mountinfo: &str) -> Vec<(Vec<String>, PathBuf)> {
 }
 
 impl Cgroup {
-    /// The directories of this path below each hierarchy's root, existing or not.
+    /// Creates a handle for the cgroup at `path` below each hierarchy's root. The cgroup does not need to exist.
     pub fn of(path: &Path) -> Self {
         Self { hierarchies: Hierarchies::of_host(), below: path.strip_prefix("/").unwrap_or(path).to_owned() }
     }
 
-    /// Whether the host has version 2 alone.
+    /// Returns whether the host uses only cgroup v2.
     pub fn is_unified(&self) -> bool {
         self.hierarchies.unified
     }
 
-    /// The directory of a controller.
+    /// Returns this cgroup's directory for `controller`, or `None` if the controller is not mounted.
     pub fn directory(&self, controller: &str) -> Option<PathBuf> {
         let wanted = |controllers: &[String]| match self.hierarchies.unified {
             true => controllers.is_empty(),
@@ -82,10 +83,11 @@ impl Cgroup {
         Some(mount.join(&self.below))
     }
 
-    /// Writes limits. Two that bound each other are tried in both orders, as one of them must be written first.
+    /// Writes limits to the cgroup's files. Failed writes are retried after all others, because limits that constrain
+    /// each other must be written in the right order.
     ///
     /// # Errors
-    /// What the kernel refuses, by file.
+    /// Returns an error that names the file whose value the kernel rejected.
     pub fn set(&self, settings: &[Setting]) -> Result<()> {
         let write = |setting: &Setting| {
             let Some(dir) = self.directory(setting.controller) else { return Ok(()) };
@@ -96,12 +98,12 @@ impl Cgroup {
         refused.into_iter().try_for_each(write)
     }
 
-    /// Every process in it, as the host numbers them.
+    /// Returns the host PIDs of all processes in this cgroup and its descendants.
     pub fn processes(&self) -> BTreeSet<u32> {
         let mut pids = BTreeSet::new();
         for (_, mount) in &self.hierarchies.mounts {
             collect(&mount.join(&self.below), &mut pids);
-            // Each process is in every hierarchy.
+            // Every process appears in every hierarchy, so one hierarchy is enough.
             if !pids.is_empty() {
                 break;
             }

@@ -1,4 +1,4 @@
-//! The two clocks, read by shells only.
+//! The monotonic and wall clocks. Pure modules must not read them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::task::Now;
 
-/// What time it is. The monotonic part is CLOCK_BOOTTIME, which goes on while the machine sleeps.
+/// Returns the current time. The monotonic part uses `CLOCK_BOOTTIME`, which keeps counting while the machine is
+/// suspended.
 pub fn now() -> Now {
     let boot = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(boot.tv_sec).unwrap_or(0);
@@ -15,7 +16,7 @@ pub fn now() -> Now {
     Now { monotonic: Duration::new(seconds, nanos), wall: wall() }
 }
 
-/// Wall time, for display and records.
+/// Returns the wall-clock time, for display and persisted records.
 pub fn wall() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))

@@ -1,8 +1,8 @@
-//! Creates the node's directories and keeps the users of the host out of them.
+//! Creates the node's directories and restricts access to them by other users of the host.
 //!
 //! The modes are applied at every start, so directories that an administrator or an earlier release left open are
-//! corrected. Containers do not need to traverse these directories: the shim mounts everything as root, and stages the
-//! mounts of containers with a user namespace elsewhere (see `executor::users::stage`).
+//! corrected. Containers do not need to traverse these directories: the shim mounts everything as root, and uses a
+//! separate staging directory for containers with a user namespace (see `executor::users::stage`).
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use crate::{Error, Result};
 
 const STICKY: u32 = 0o1000;
 
-/// Creates the data directory, or takes over an existing one, so that only the daemon's user can enter it.
+/// Creates the data directory, or secures an existing one, so that only the daemon's user can enter it.
 ///
 /// # Errors
 /// Returns [`Error::Io`] if the directory cannot be created, or its owner or mode cannot be set.
@@ -41,7 +41,7 @@ pub(crate) fn create(paths: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// Restricts the state that other components create with their own modes.
+/// Restricts access to the files and directories that other components create with their own modes.
 ///
 /// # Errors
 /// Returns [`Error::Io`] if a mode cannot be set.
@@ -53,7 +53,8 @@ pub(crate) fn restrict_state(paths: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// Members of the group `orca` must reach the socket, so the run directory stays searchable. Nobody may replace its entries.
+/// Prevents other users from replacing entries in the run directory. The directory stays searchable, because members of
+/// the group `orca` must reach the socket.
 fn secure_run_dir(path: &Path) -> io::Result<()> {
     if !path.exists() {
         return ensure_dir(path, 0o711);
@@ -66,7 +67,7 @@ fn secure_run_dir(path: &Path) -> io::Result<()> {
     take_ownership(path)
 }
 
-/// Another owner could widen the mode again.
+/// Makes the daemon's user the owner of `path`, because another owner could relax its mode again.
 fn take_ownership(path: &Path) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     if fs::metadata(path)?.uid() == user { Ok(()) } else { chown(path, Some(user), None) }

@@ -1,27 +1,26 @@
-//! What can go wrong on a node. Every message is for the person who must act.
+//! The agent's error type. Each message is written for the user who has to act on it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Shorthand for results of this crate.
+/// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What callers do about an error.
+/// The category of an [`Error`], which determines how callers handle it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// What was named does not exist.
+    /// The named object does not exist.
     NotFound,
-    /// It exists already, or is in a state that forbids this.
+    /// The object already exists, or its state does not allow the operation.
     Conflict,
-    /// The request itself is wrong.
+    /// The request is invalid.
     Invalid,
-    /// The node could not do it.
+    /// The request was valid, but the node failed to execute it.
     Failed,
 }
 
-/// A failure on this node.
+/// An error from the node agent.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)] // the messages say it
 pub enum Error {
     #[error("No such container: {0}")]
     NoSuchContainer(String),
@@ -184,13 +183,13 @@ impl From<model::user::UserError> for Error {
 }
 
 impl Error {
-    /// For `map_err`: what was being done to which path.
+    /// Returns a closure for `map_err` that wraps an I/O error with the attempted action and its path.
     pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
         let path = path.as_ref().to_path_buf();
         move |source| Self::Io { action, path, source: source.into() }
     }
 
-    /// What callers do about it.
+    /// Returns the category of this error.
     pub fn kind(&self) -> Kind {
         match self {
             Self::NoSuchContainer(_)

@@ -1,7 +1,8 @@
-//! Health checks: when to probe and what the answers mean. Pure; the probes themselves run in the shim.
+//! Health check scheduling and evaluation. Pure. The probes themselves run in the shim.
 //!
-//! The rules are Docker's (Dockerfile reference, HEALTHCHECK): the first probe comes one interval after the start, the
-//! next one an interval after the last ended; failures in the start period do not count until a probe has passed.
+//! The rules are Docker's (Dockerfile reference, `HEALTHCHECK`). The first probe runs one interval after the start, and
+//! each later probe runs one interval after the previous probe finished. Failures during the start period do not count
+//! until a probe has passed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,11 +11,11 @@ use model::{Health, HealthTest, Healthcheck, Timestamp};
 
 use crate::task::Now;
 
-/// Probes that are remembered.
+/// The number of probe results that are retained.
 pub const LOG_LEN: usize = 5;
-/// Bytes of a probe's output that are kept.
+/// The maximum number of bytes of a probe's output that are retained.
 pub const OUTPUT_MAX: usize = 4096;
-/// Characters of it that managers are told.
+/// The maximum number of characters of a probe's output that are reported to managers.
 const SAID_MAX: usize = 200;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
@@ -22,41 +23,39 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;
 
-/// A check with everything resolved.
+/// A health check with all defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
     /// The probe's command line.
     pub args: Vec<String>,
-    /// Between probes.
+    /// The time between probes.
     pub interval: Duration,
-    /// A probe that takes longer has failed.
+    /// The time after which a running probe counts as failed.
     pub timeout: Duration,
-    /// So many failures in a row mean unhealthy.
+    /// The number of consecutive failures after which the container is unhealthy.
     pub retries: u32,
-    /// Failures in this time after the start do not count.
+    /// The period after the container starts during which failures do not count.
     pub start_period: Duration,
-    /// Between probes in the start period.
+    /// The time between probes during the start period.
     pub start_interval: Duration,
 }
 
-/// One probe that has ended.
+/// The result of one health probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
-    /// Its start.
     pub start: Timestamp,
-    /// Its end.
     pub end: Timestamp,
-    /// Code of its process; -1 when it took too long or could not be run.
+    /// The probe's exit code, or -1 if it timed out or could not be run.
     pub exit_code: i32,
-    /// The beginning of what it wrote.
+    /// The probe's output, truncated to [`OUTPUT_MAX`] bytes.
     pub output: String,
 }
 
 impl Check {
-    /// The check of a container: the spec's values over the image's over Docker's defaults; `None` when there is none.
-    /// `shell` is what runs a shell-form test.
+    /// Resolves a container's health check, or returns `None` if it has none. The spec overrides the image, which
+    /// overrides Docker's defaults. `shell` is the command prefix for shell-form tests.
     pub fn of(spec: Option<&Healthcheck>, image: Option<&Healthcheck>, shell: &[String]) -> Option<Self> {
-        // As in Docker, zero says nothing.
+        // As in Docker, zero means unset.
         let either = |get: fn(&Healthcheck) -> Option<Duration>| {
             let given = |check: Option<&Healthcheck>| check.and_then(get).filter(|duration| !duration.is_zero());
             given(spec).or_else(|| given(image))
@@ -80,12 +79,12 @@ impl Check {
     }
 }
 
-/// The health of one run of a container.
+/// Tracks the health of one run of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Monitor {
     check: Check,
     started: Duration,
-    /// When to probe next; `None` while a probe runs.
+    /// The time of the next probe, or `None` while a probe is running.
     next: Option<Duration>,
     failures: u32,
     health: Health,
@@ -93,7 +92,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// For a run that began just now.
+    /// Creates a monitor for a run that has just started.
     pub fn new(check: Check, now: Now) -> Self {
         let mut monitor = Self {
             check,
@@ -107,47 +106,48 @@ impl Monitor {
         monitor
     }
 
-    /// For a run that an earlier daemon watched: its verdict stands until the first probe, which is due at once.
+    /// Creates a monitor for a run that the previous daemon started. The saved health status applies until the first
+    /// probe, which is due immediately.
     pub fn adopt(check: Check, verdict: Health, now: Now) -> Self {
         let health = if verdict == Health::None { Health::Starting } else { verdict };
         Self { next: Some(now.monotonic), health, ..Self::new(check, now) }
     }
 
-    /// The verdict.
+    /// Returns the current health status.
     pub fn health(&self) -> Health {
         self.health
     }
 
-    /// How many probes have failed in a row, without those that do not count.
+    /// Returns the number of consecutive failed probes, excluding those ignored during the start period.
     pub fn failures(&self) -> u32 {
         self.failures
     }
 
-    /// The last probes, oldest first.
+    /// Returns the most recent probe results, oldest first.
     pub fn log(&self) -> impl Iterator<Item = &Probe> {
         self.log.iter()
     }
 
-    /// What is wrong, in words, with what the last probe wrote.
+    /// Returns a message that describes the failure, including the last line of the latest probe's output.
     pub fn complaint(&self) -> String {
         let said = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
         let colon = if said.is_empty() { "" } else { ": " };
         format!("its health check fails{colon}{}", said.chars().take(SAID_MAX).collect::<String>())
     }
 
-    /// When [`begin`](Self::begin) is worth calling next.
+    /// Returns the time at which [`begin`](Self::begin) should next be called.
     pub fn deadline(&self) -> Option<Duration> {
         self.next
     }
 
-    /// The check to run now, if one is due; the answer must come back through [`finish`](Self::finish).
+    /// Returns the check to run if a probe is due. The caller must pass the result to [`finish`](Self::finish).
     pub fn begin(&mut self, now: Now) -> Option<Check> {
         self.next.filter(|next| *next <= now.monotonic)?;
         self.next = None;
         Some(self.check.clone())
     }
 
-    /// Takes a probe's answer.
+    /// Records a probe's result and schedules the next probe.
     pub fn finish(&mut self, probe: Probe, now: Now) {
         if probe.exit_code == 0 {
             self.failures = 0;
@@ -165,7 +165,7 @@ impl Monitor {
         self.next = Some(now.monotonic + self.pause(now));
     }
 
-    /// Passes over a probe that says nothing.
+    /// Schedules the next probe without recording a result, for a probe that was inconclusive.
     pub fn postpone(&mut self, now: Now) {
         self.next = Some(now.monotonic + self.pause(now));
     }
@@ -183,7 +183,7 @@ impl Monitor {
     }
 }
 
-/// The part of a probe's output that is kept.
+/// Converts a probe's output to a string, truncated to [`OUTPUT_MAX`] bytes.
 pub fn kept_output(output: &[u8]) -> String {
     String::from_utf8_lossy(&output[..output.len().min(OUTPUT_MAX)]).into_owned()
 }

@@ -1,4 +1,4 @@
-//! Who this node is, and the exclusive right to its data directory.
+//! The node's identity, and the exclusive lock on its data directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -14,7 +14,7 @@ use crate::{Error, Result, random};
 
 const FILE: &str = "node.json";
 const LOCK: &str = "daemon.lock";
-/// Version of the file.
+/// The format version of `node.json`.
 pub(crate) const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -23,21 +23,22 @@ struct Document {
     id: NodeId,
 }
 
-/// This node. Holds the lock on its data directory until it is dropped.
+/// The identity of this node. Holds the lock on the data directory until it is dropped.
 #[derive(Debug)]
 pub struct Identity {
-    /// The local id, created at the first start. A node that joins a cluster is assigned another id there (ADR 45).
+    /// The local ID, created at the first start. A node that joins a cluster is assigned another ID there (ADR 45).
     pub id: NodeId,
-    /// What names of devices, cgroups and tables begin with.
+    /// The prefix for the names of the node's network interfaces, cgroups and nftables tables.
     pub key: NodeKey,
     _lock: File,
 }
 
 impl Identity {
-    /// Takes the data directory, making it and the node's id where there are none.
+    /// Locks the data directory and loads the node's ID. Creates both if they do not exist.
     ///
     /// # Errors
-    /// [`Error::DataDirInUse`] while another daemon has it; [`Error::Format`], [`Error::Damaged`], [`Error::Io`].
+    /// Returns [`Error::DataDirInUse`] if another daemon holds the lock. Returns [`Error::Format`], [`Error::Damaged`]
+    /// or [`Error::Io`] if the identity file cannot be loaded.
     pub fn open(data_dir: &Path) -> Result<Self> {
         crate::directories::secure_data_dir(data_dir)?;
         let lock_path = data_dir.join(LOCK);
@@ -68,10 +69,10 @@ fn read_or_make(data_dir: &Path) -> Result<NodeId> {
     Ok(document.id)
 }
 
-/// Writes a file that after a crash is there whole or not at all.
+/// Writes a file atomically and durably, so that a crash never leaves it partially written.
 pub(crate) fn write_durably(path: &Path, mode: u32, content: &[u8]) -> std::io::Result<()> {
     let staged = path.with_extension("new");
-    // One that an earlier crash has left.
+    // Remove a temporary file left by an earlier crash.
     match fs::remove_file(&staged) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -112,7 +113,7 @@ mod tests {
         assert!(matches!(Identity::open(dir.path()), Err(Error::Format { found: 2, .. })));
         fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::Damaged { .. })));
-        // The form of version 1.
+        // A valid file in format version 1.
         fs::write(dir.path().join(FILE), r#"{"format":1,"id":"0000000000000000000000001"}"#).unwrap();
         assert_eq!(Identity::open(dir.path()).unwrap().id, NodeId::from_random(1));
     }

@@ -1,5 +1,8 @@
-//! The node's lease: as long as managers hear the node, containers may run that must never run twice (ADR 25). It ends by itself, on a
-//! clock that goes on while the machine sleeps; shims keep to it too, by its file, though no daemon lives.
+//! The node's lease. Singleton containers, which must never run twice, may run only while managers receive the node's
+//! heartbeats (ADR 25).
+//!
+//! The lease expires automatically, on a clock that keeps counting while the machine is suspended. Shims read the lease
+//! file and enforce it even when the daemon is not running.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 
-/// Until when the node has it.
+/// The node's lease and its expiry time.
 #[derive(Debug)]
 pub struct Lease {
     file: PathBuf,
@@ -17,18 +20,18 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The one that an earlier daemon has got since the machine began, if it has not ended.
+    /// Loads the lease from `file`. A lease that a previous daemon obtained since boot stays valid until it expires.
     pub fn of(file: PathBuf) -> Self {
         let until = std::fs::read_to_string(&file).ok().and_then(|text| parse_lease(&text));
         Self { file, until: watch::Sender::new(until.unwrap_or_default()) }
     }
 
-    /// A manager lets the node have it until then.
+    /// Extends the lease to `until`, as granted by a manager. The lease is never shortened.
     pub fn renew(&self, until: Duration) {
         if until <= *self.until.borrow() {
             return;
         }
-        // The file first: a container that begins because of it must find it there.
+        // Write the file first, because the shim of a container that starts under this lease reads it.
         let staged = self.file.with_extension("new");
         let written = std::fs::write(&staged, lease_text(until)).and_then(|()| std::fs::rename(&staged, &self.file));
         match written {
@@ -39,12 +42,12 @@ impl Lease {
         }
     }
 
-    /// Whether the node has it now.
+    /// Returns whether the lease is currently valid.
     pub fn is_held(&self) -> bool {
         clock::now().monotonic < *self.until.borrow()
     }
 
-    /// Resolves when the node no longer has it, or has it again, whichever is not so yet.
+    /// Waits until the lease expires if `held` is true, or until it is acquired if `held` is false.
     pub async fn turn(&self, held: bool) {
         let mut changes = self.until.subscribe();
         loop {
@@ -61,7 +64,7 @@ impl Lease {
             };
             tokio::select! {
                 () = end => {}
-                // The sender is in `self`.
+                // This cannot fail, because `self` owns the sender.
                 _ = changes.changed() => {}
             }
         }
@@ -82,7 +85,7 @@ mod tests {
         lease.renew(until);
         lease.turn(false).await;
         assert!(lease.is_held() && Lease::of(file.clone()).is_held());
-        // What comes late takes nothing back.
+        // A late renewal does not shorten the lease.
         lease.renew(until - Duration::from_secs(600));
         assert!(lease.is_held());
         let short = Lease::of(dir.path().join("other"));

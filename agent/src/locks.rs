@@ -1,9 +1,9 @@
-//! Locks by name: who needs one never waits for who has another.
+//! Keyed locks. Callers that use different keys never block each other.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A lock of the kind `L` for each name.
+/// A separate lock of type `L` for each key.
 #[derive(Debug)]
 pub struct Locks<K, L> {
     held: Mutex<BTreeMap<K, Arc<L>>>,
@@ -16,7 +16,7 @@ impl<K, L> Default for Locks<K, L> {
 }
 
 impl<K: Ord, L: Default> Locks<K, L> {
-    /// The lock of this name. Those that nobody holds or waits for are forgotten.
+    /// Returns the lock for `name`, creating it if necessary. Also evicts locks that are no longer referenced.
     pub fn of(&self, name: K) -> Arc<L> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         held.retain(|_, lock| Arc::strong_count(lock) > 1);

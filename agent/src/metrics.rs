@@ -1,4 +1,4 @@
-//! What a node counts of its containers and of itself. docs/METRICS.md lists all of it.
+//! Metrics for the node and its containers. `docs/METRICS.md` lists all of them.
 
 use std::path::Path;
 
@@ -10,7 +10,8 @@ use crate::containers::{ContainerView, Containers};
 use crate::network::Networks;
 use crate::stats::{Reader, Sample};
 
-/// Labels by which Compose and Swarm say what a container belongs to, the first that is there.
+/// The Compose and Swarm labels that identify a container's project and service. The first label that is present is
+/// used.
 const PROJECT: [&str; 2] = ["com.docker.compose.project", "com.docker.stack.namespace"];
 const SERVICE: [&str; 2] = ["com.docker.swarm.service.name", "com.docker.compose.service"];
 
@@ -24,8 +25,8 @@ const PHASES: [ContainerPhase; 7] = [
     ContainerPhase::Dead,
 ];
 
-/// Everything about the node's containers now, and about its ways to other nodes, of which `peers` is known. Reads many files; keeps them
-/// open in `reader`.
+/// Collects the current metrics for the node, its containers and its WireGuard `peers`. This reads many files, which
+/// `reader` keeps open between calls.
 pub fn metrics(containers: &Containers, data_dir: &Path, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let views = containers.list();
     let samples = views.iter().map(|view| {
@@ -46,7 +47,7 @@ pub fn metrics(containers: &Containers, data_dir: &Path, peers: &[PeerState], re
 fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) -> Vec<Metric> {
     let count = |phase| views.iter().filter(|view| view.status.phase == phase).count();
     let containers_by = PHASES.map(|phase| (phase.to_string(), count(phase)));
-    // A store that can't be read has no number, rather than none.
+    // If the image store cannot be read, omit the metric instead of reporting zero.
     let images = containers.images().list().map(|images| images.len());
     let mut metrics = vec![
         Metric::gauge("orca_containers", "Containers by state.").of_each("state", containers_by),
@@ -71,7 +72,7 @@ fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) ->
     metrics
 }
 
-/// Nothing outside of a cluster.
+/// Returns the WireGuard mesh metrics, which are empty if the node is not in a cluster.
 fn of_mesh(networks: &Networks, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let Some(device) = networks.mesh_device() else { return Vec::new() };
     let (assigned, now) = (networks.assigned(), clock::wall());
@@ -93,12 +94,12 @@ fn of_mesh(networks: &Networks, peers: &[PeerState], reader: &mut Reader) -> Vec
     ]
 }
 
-/// The labels of everything that is said of one container.
+/// Returns the labels that all metrics of a container have.
 fn labels(view: &ContainerView) -> Vec<(&'static str, String)> {
     vec![("container", view.name.clone()), ("id", view.id.to_string())]
 }
 
-/// A metric with a number for each container that has one.
+/// Adds a sample to `metric` for each container for which `number` returns a value.
 fn each<V: model::Measure>(
     metric: Metric,
     views: &[ContainerView],

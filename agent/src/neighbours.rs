@@ -1,4 +1,5 @@
-//! The other nodes of the cluster, as far as images go: who they are, what they are given, and what is brought from them.
+//! Peer-to-peer image distribution: finds the other nodes in the cluster, serves images to them, and pulls images from
+//! them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +23,7 @@ use crate::pulls::Pulls;
 use crate::session::Managers;
 use crate::{Result, clock};
 
-/// The other nodes, as the managers tell of them.
+/// The other nodes in the cluster, as reported by the managers.
 #[derive(Clone)]
 pub struct Neighbours {
     managers: watch::Receiver<Managers>,
@@ -30,24 +31,24 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// Creates the view from the node's assignments.
+    /// Creates the view of the other nodes from the manager list and the node's assignments.
     pub fn new(managers: watch::Receiver<Managers>, networks: Arc<Networks>) -> Self {
         Self { managers, networks }
     }
 
-    /// Whether this node is a manager.
+    /// Returns whether this node is a manager.
     pub fn is_manager(&self) -> bool {
         self.managers.borrow().socket.is_some()
     }
 
-    /// Whether there are others, or may be.
+    /// Returns whether this node is in a cluster, and may therefore have peers.
     pub fn is_in_cluster(&self) -> bool {
         self.managers.borrow().identity.is_some()
     }
 
-    /// Returns the other managers, the only nodes that are trusted with what an image name means.
+    /// Returns the other managers, which are the only nodes that are trusted to resolve image names.
     ///
-    /// Nothing here is reported by a worker: the addresses come from the managers, and the role from the certificate.
+    /// None of this data comes from a worker: the addresses come from the managers, and the role from the certificate.
     pub fn managers(&self) -> Vec<Peer> {
         let Managers { identity, addresses, images: own, .. } = self.managers.borrow().clone();
         let Some(identity) = identity else { return Vec::new() };
@@ -62,7 +63,7 @@ impl Neighbours {
         self.managers.borrow().addresses.contains(&address)
     }
 
-    /// How to ask each of them for images.
+    /// Returns the address and TLS configuration of each node that serves images.
     pub fn peers(&self) -> Vec<Peer> {
         let Some(identity) = self.managers.borrow().identity.clone() else { return Vec::new() };
         let (own, known) = (self.networks.node(), self.networks.assigned());
@@ -75,11 +76,12 @@ impl Neighbours {
         after(&known.peers, own).filter_map(peer).collect()
     }
 
-    /// What a caller may ask for; the error is for them.
+    /// Authorizes a caller and returns its role. The error message is meant for the caller.
     fn admit(&self, caller: &Caller) -> Result<Asker, &'static str> {
         let certificate = caller.certificate.as_ref().ok_or("this is for nodes of the cluster")?;
         let peer = api::identity::peer(certificate).ok_or("the certificate names no node of a cluster")?;
-        // The certificate is of this cluster's CA; whether the node still belongs to it only the managers know.
+        // The certificate was issued by this cluster's CA, but only the managers know whether the node is still a
+        // member.
         let end = self.networks.assigned().peers.get(&peer.node).copied();
         let end = end.ok_or("the managers do not tell of this node")?;
         // A demoted manager's certificate stays valid until it expires, but its address is no longer listed.
@@ -88,12 +90,12 @@ impl Neighbours {
     }
 }
 
-/// What a map has, from behind a key on, so that not every node begins with the same one.
+/// Iterates over `map` from `key` on and wraps around, so that different nodes start with different peers.
 fn after<V>(map: &BTreeMap<NodeId, V>, key: NodeId) -> impl Iterator<Item = (&NodeId, &V)> {
     map.range(key..).chain(map.range(..key))
 }
 
-/// Where images come from.
+/// The sources from which images are pulled: other nodes and registries.
 pub struct Sources {
     registries: Registries,
     neighbours: Neighbours,
@@ -101,30 +103,30 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// These registries, and other nodes before them.
+    /// Creates the image sources. Other nodes are tried before the registries.
     pub fn new(registries: Settings, neighbours: Neighbours) -> Self {
         Self { registries: Registries::new(registries), neighbours, pulls: Pulls::default() }
     }
 
-    /// The registries alone.
+    /// Returns the registry clients.
     pub fn registries(&self) -> &Registries {
         &self.registries
     }
 
-    /// The other nodes.
+    /// Returns the other nodes in the cluster.
     pub fn neighbours(&self) -> &Neighbours {
         &self.neighbours
     }
 
-    /// What tasks wait for.
+    /// Returns the pulls that tasks are waiting for.
     pub(crate) fn pulls(&self) -> &Pulls {
         &self.pulls
     }
 
-    /// Brings the image that a name with a digest means, for a task.
+    /// Pulls the image for a task. `reference` must include a digest.
     ///
     /// # Errors
-    /// Why neither other nodes nor its registry could give it.
+    /// Fails if neither another node nor the registry can provide the image.
     pub async fn bring(&self, store: &Arc<Store>, unpacker: &Unpacker, reference: Reference) -> Result<()> {
         let (request, peers) = (request(reference.clone()), self.neighbours.peers());
         let fetching = self.pulls.follow(&reference, |reporter| async move {
@@ -133,20 +135,20 @@ impl Sources {
         Ok(fetching.await?)
     }
 
-    /// The bytes that [`bring`](Self::bring) would fetch.
+    /// Returns the number of bytes that [`bring`](Self::bring) would download.
     ///
     /// # Errors
-    /// Why nobody tells.
+    /// Fails if neither another node nor the registry provides that information.
     pub async fn missing(&self, store: &Arc<Store>, reference: Reference) -> Result<u64> {
         Ok(self.registries.missing(store, &request(reference), &self.neighbours.peers()).await?)
     }
 
-    /// Returns what the tag of `name` means on the other managers. Workers are never asked (ADR 18).
+    /// Resolves the tag of `name` on the other managers. Workers are never queried (ADR 18).
     pub async fn known_to_managers(&self, name: &Reference) -> Option<Known> {
         self.registries.known_to(name, &self.neighbours.managers()).await
     }
 
-    /// The id of the image that a name with a digest means on other nodes.
+    /// Resolves a reference with a digest to an image ID by querying other nodes.
     pub async fn image_of_others(&self, name: &Reference) -> Option<image::Digest> {
         self.registries.image_on(name, &self.neighbours.peers()).await
     }
@@ -157,20 +159,20 @@ fn request(reference: Reference) -> PullRequest {
     PullRequest { reference, all_tags: false, platform: Platform::host(), credentials: None, now }
 }
 
-/// What this node answers others.
+/// Serves this node's images to other nodes.
 pub struct ForNeighbours {
     containers: Containers,
     images: NodeImages,
 }
 
 impl ForNeighbours {
-    /// A server of this node's images.
+    /// Creates a server for this node's images.
     pub fn new(containers: Containers) -> Self {
         let images = NodeImages::new(Arc::clone(containers.images()));
         Self { containers, images }
     }
 
-    /// Answers a request of `caller`.
+    /// Handles a registry API request from `caller`.
     pub async fn answer<B>(&self, caller: &Caller, request: Request<B>) -> Answer {
         let (parts, _) = request.into_parts();
         match self.containers.sources().neighbours().admit(caller) {

@@ -1,10 +1,10 @@
-//! Where a node keeps what.
+//! The layout of a node's data and run directories.
 
 use std::path::{Path, PathBuf};
 
 use model::ContainerId;
 
-/// The two directories of a daemon and what is in them.
+/// Paths inside the daemon's data and run directories.
 #[derive(Debug, Clone)]
 pub struct Paths {
     data: PathBuf,
@@ -12,128 +12,131 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// `data` survives a restart of the machine, `run` need not.
+    /// Creates the layout. `data` must survive a reboot; `run` need not.
     pub fn new(data: &Path, run: &Path) -> Self {
         Self { data: data.into(), run: run.into() }
     }
 
-    /// The data directory.
+    /// Returns the data directory.
     pub fn data(&self) -> &Path {
         &self.data
     }
 
-    /// The run directory.
+    /// Returns the run directory.
     pub fn run(&self) -> &Path {
         &self.run
     }
 
-    /// Every container's directory is in here.
+    /// Returns the parent of all container directories.
     pub fn containers(&self) -> PathBuf {
         self.data.join("containers")
     }
 
-    /// A container's directory, which is also its bundle.
+    /// Returns a container's directory, which is also its OCI bundle.
     pub fn bundle(&self, id: ContainerId) -> PathBuf {
         self.containers().join(id.to_string())
     }
 
-    /// Where its root file system is mounted, in its shim's mount namespace only.
+    /// Returns the mount point of a container's root filesystem. The mount exists only in the shim's mount namespace.
     pub fn rootfs(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("rootfs")
     }
 
-    /// Its writable layer.
+    /// Returns a container's writable layer (the overlayfs upper directory).
     pub fn upper(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("upper")
     }
 
-    /// The init layers that most containers share.
+    /// Returns the directory of the init layers that most containers share.
     pub fn shared_init_layers(&self) -> PathBuf {
         self.data.join("init-layers")
     }
 
-    /// A container's own init layer, if it cannot use a shared one.
+    /// Returns a container's private init layer, used if it cannot use a shared one.
     pub fn init_layer(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("init-layer")
     }
 
-    /// Scratch space of overlayfs.
+    /// Returns a container's overlayfs work directory.
     pub fn work(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("work")
     }
 
-    /// Where the shim mounts the /dev/shm of another container, in its own mount namespace only.
+    /// Returns the path at which the shim mounts another container's `/dev/shm`. The mount exists only in the shim's
+    /// mount namespace.
     pub fn shared_shm(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("shm")
     }
 
-    /// Files that Orca mounts into it: hosts, hostname, resolv.conf, configs.
+    /// Returns the directory of files that Orca mounts into a container: `hosts`, `hostname`, `resolv.conf` and
+    /// configs.
     pub fn files(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("files")
     }
 
-    /// The current log file.
+    /// Returns a container's current log file.
     pub fn log(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join(format!("{id}-json.log"))
     }
 
-    /// Every volume's directory is in here.
+    /// Returns the parent of all volume directories.
     pub fn volumes(&self) -> PathBuf {
         self.data.join("volumes")
     }
 
-    /// Images and parts of volumes are mounted in here.
+    /// Returns the directory under which images and volume subpaths are mounted.
     pub fn mounts(&self) -> PathBuf {
         self.data.join("mounts")
     }
 
-    /// The agent's database.
+    /// Returns the path of the agent's database.
     pub fn database(&self) -> PathBuf {
         self.data.join("agent.db")
     }
 
-    /// Network namespaces are bound in here.
+    /// Returns the directory in which network namespaces are bind-mounted.
     pub fn netns_dir(&self) -> PathBuf {
         self.run.join("netns")
     }
 
-    /// Where the network namespace of one run of a container is bound.
+    /// Returns the path at which the network namespace of one container run is bind-mounted.
     pub fn netns(&self, id: ContainerId, generation: u64) -> PathBuf {
         self.netns_dir().join(format!("{id}.{generation}"))
     }
 
-    /// User namespaces are bound in here.
+    /// Returns the directory in which user namespaces are bind-mounted.
     pub fn userns_dir(&self) -> PathBuf {
         self.run.join("userns")
     }
 
-    /// The directories in which namespaces of containers are bound: mounts of their own.
+    /// Returns the directories in which container namespaces are bind-mounted. Each directory is a separate mount.
     pub fn namespace_dirs(&self) -> [PathBuf; 2] {
         [self.netns_dir(), self.userns_dir()]
     }
 
-    /// Where the user namespace of one run of a container is bound, if it has one of its own: beside its network's, by the
-    /// same name.
+    /// Returns the path at which a container run's private user namespace is bind-mounted. It has the same file name as
+    /// the network namespace.
     pub fn userns(&self, netns: &Path) -> PathBuf {
         self.userns_dir().join(netns.file_name().unwrap_or_default())
     }
 
-    /// The program that is the first process of containers that want one.
+    /// Returns the path of the init binary that runs as PID 1 in containers that request it.
     pub fn init(&self) -> PathBuf {
         self.data.join("init")
     }
 
-    /// A tmpfs with the secrets of all containers.
+    /// Returns the tmpfs that holds the secrets of all containers.
     pub fn secrets(&self) -> PathBuf {
         self.run.join("secrets")
     }
 
-    /// Until when containers may run that must not run twice. In memory, as secrets are: it must not outlive a boot.
+    /// Returns the file with the deadline until which singleton containers may run. It is on the secrets tmpfs because
+    /// it must not survive a reboot.
     pub fn lease(&self) -> PathBuf {
         self.secrets().join("lease")
     }
 
-    /// Scratch directories of shims.
+    /// Returns the scratch directory of a container's shim.
     pub fn shim_state(&self, id: ContainerId) -> PathBuf {
         self.run.join("shim").join(id.to_string())
     }

@@ -1,4 +1,4 @@
-//! Templates in what a task's container is made from, as `docker service create` has them: `{{.Task.Name}}`. Pure.
+//! Expands templates such as `{{.Task.Name}}` in a task's container spec, as `docker service create` does. Pure.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,29 +7,29 @@ use model::{ContainerSpec, MountSource, ServiceEndpoint, Task};
 use serde_json::json;
 use template::{Functions, Missing, Template, Value};
 
-/// What the templates mean for one task.
+/// The values of the template placeholders for one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placeholders {
-    /// `{{.Node.ID}}`
+    /// The value of `{{.Node.ID}}`.
     pub node_id: String,
-    /// `{{.Node.Hostname}}`
+    /// The value of `{{.Node.Hostname}}`.
     pub node_hostname: String,
-    /// `{{.Service.ID}}`
+    /// The value of `{{.Service.ID}}`.
     pub service_id: String,
-    /// `{{.Service.Name}}`
+    /// The value of `{{.Service.Name}}`.
     pub service_name: String,
-    /// `{{.Service.Labels}}`, `{{index .Service.Labels "tier"}}`
+    /// The value of `{{.Service.Labels}}`, also used by `{{index .Service.Labels "tier"}}`.
     pub service_labels: BTreeMap<String, String>,
-    /// `{{.Task.ID}}`
+    /// The value of `{{.Task.ID}}`.
     pub task_id: String,
-    /// `{{.Task.Name}}`
+    /// The value of `{{.Task.Name}}`.
     pub task_name: String,
-    /// `{{.Task.Slot}}`
+    /// The value of `{{.Task.Slot}}`.
     pub task_slot: String,
 }
 
 impl Placeholders {
-    /// What they mean for a task of this service on the node of this name.
+    /// Creates the context for a task of `service` on the node named `hostname`.
     pub fn of(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str) -> Self {
         Self {
             node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
@@ -43,7 +43,7 @@ impl Placeholders {
         }
     }
 
-    /// Fills in what may have templates: the environment, the host name and the mounts.
+    /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
     pub fn fill(&self, container: &mut ContainerSpec) {
         let fill = |text: &mut String| {
             if text.contains("{{") {
@@ -63,7 +63,8 @@ impl Placeholders {
         }
     }
 
-    /// Replaces what is known; other text in braces stays as it is, for programs with templates of their own.
+    /// Replaces known placeholders. Other text in braces is left unchanged, because applications may use their own
+    /// templates.
     pub fn expand(&self, text: &str) -> String {
         let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
@@ -71,7 +72,7 @@ impl Placeholders {
             expanded.push_str(&rest[..begin]);
             rest = &rest[begin..];
             let known = rest.find("}}").and_then(|end| Some((end + 2, self.value(rest[2..end].trim())?)));
-            // One brace at a time: the next may begin a template.
+            // Advance by one brace, because the next brace may start a template.
             let (length, value) = known.unwrap_or((1, Cow::Borrowed("{")));
             expanded.push_str(&value);
             rest = &rest[length..];
@@ -94,7 +95,7 @@ impl Placeholders {
         Some(Cow::Borrowed(text))
     }
 
-    /// All labels, or one of them, in the ways that Go has for that.
+    /// Evaluates a Go template action on the service's labels.
     fn of_labels(&self, action: &str) -> Option<String> {
         let data = Value::from(&json!({ "Service": { "Labels": self.service_labels } }));
         let template = Template::parse(&format!("{{{{{action}}}}}")).ok()?;

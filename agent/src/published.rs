@@ -1,7 +1,8 @@
-//! Names of `registry.orca`, which every node of a cluster knows: the managers have these images, and give them to all.
+//! The built-in cluster registry, `registry.orca`. The managers store its images and serve them to all nodes.
 //!
-//! To push there has every manager take the image over, from whoever has it; to remove a name at one has all forget it; to pull asks the
-//! managers what the name means. One that was away, or has just become a manager, catches up with the others.
+//! A push makes every manager replicate the image from any node that has it. Removing a tag on one manager removes it
+//! on all of them. A pull asks the managers which digest the tag refers to. A manager that was offline or newly
+//! promoted catches up with the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,12 @@ use crate::containers::Containers;
 use crate::executor::blocking;
 use crate::neighbours::Sources;
 
-/// How often a manager asks the others whether it has missed something, and how soon a node looks again that is none, or has not heard all.
+/// Interval at which a manager checks the other managers for missed tag changes.
 const CATCH_UP: Duration = Duration::from_secs(60);
+/// Retry interval used if this node is not a manager, or if not all managers responded.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Whether a name is one of the cluster's own.
+/// Returns whether `name` refers to the cluster registry.
 pub fn is_published(name: &Reference) -> bool {
     name.domain() == CLUSTER_DOMAIN
 }
@@ -43,17 +45,18 @@ async fn known_here(store: &Arc<Store>, name: &Reference) -> Option<Known> {
 }
 
 impl Sources {
-    /// What a name means to the managers, this node among them if it is one: the newest meaning that any of them has.
+    /// Resolves `name` on all managers, including this node if it is one, and returns the newest result.
     pub async fn published(&self, store: &Arc<Store>, name: &Reference) -> Option<Known> {
         let own = if self.neighbours().is_manager() { known_here(store, name).await } else { None };
         let others = self.known_to_managers(name).await;
         own.into_iter().chain(others).max_by_key(|known| (known.named_at, known.digest))
     }
 
-    /// Has the other managers take an image of this one over, under its name, with all of its platforms.
+    /// Pushes a local image, with all its platforms, to the other managers under its name.
     ///
     /// # Errors
-    /// In words for who asked; where only some could take it, they are told of and that is none.
+    /// Fails if this node is not a cluster manager, the reference has a digest, or the image is missing. Managers that
+    /// fail to replicate the image are reported as progress messages, not as errors.
     pub async fn publish(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
         let PushRequest { reference, all_tags: _, platform, images, credentials: _ } = request;
         let name = reference.with_default_tag();
@@ -96,12 +99,12 @@ impl Sources {
         Ok(())
     }
 
-    /// Whether images are pushed here for the whole cluster.
+    /// Returns whether this node is a cluster manager, and so accepts pushes to the cluster registry.
     fn is_publisher(&self) -> bool {
         self.neighbours().is_manager() && self.neighbours().is_in_cluster()
     }
 
-    /// A time that is later than all that any manager knows of a name, whatever their clocks say.
+    /// Returns a timestamp later than any manager's record for `name`, regardless of clock skew.
     async fn later(&self, store: &Arc<Store>, name: &Reference) -> i64 {
         let (own, others) = (store.clone(), self.registries().published_by(&self.neighbours().managers()).await);
         let own = blocking("listing images", move || Ok(own.published())).await.unwrap_or_default();
@@ -109,7 +112,7 @@ impl Sources {
         known.map(|known| known.since + 1).fold(now(), i64::max)
     }
 
-    /// Has the other managers forget a name that was removed at this one; those who are away hear of it later.
+    /// Removes a tag on the other managers after it was removed on this one. Offline managers catch up later.
     pub async fn withdraw(&self, store: &Arc<Store>, name: &Reference) {
         if !self.is_publisher() || name.tag().is_none() || name.digest().is_some() {
             return;
@@ -127,10 +130,10 @@ impl Sources {
         }
     }
 
-    /// Brings what a name means to the managers, and gives it the name here.
+    /// Pulls an image from the cluster registry and tags it locally.
     ///
     /// # Errors
-    /// In words for who asked.
+    /// Fails if no manager has the tag or the image cannot be fetched.
     pub async fn take(
         &self,
         store: &Arc<Store>,
@@ -139,7 +142,7 @@ impl Sources {
         reporter: &Reporter,
     ) -> Result<()> {
         let name = request.reference.clone().with_default_tag();
-        // The name is as old here as where it was given: a later one goes before it.
+        // Keep the tag's original timestamp, so that a later push takes precedence.
         let (known, named_at) = match name.digest() {
             Some(digest) => (*digest, request.now),
             None => {
@@ -161,8 +164,9 @@ impl Sources {
     }
 }
 
-/// Does what another manager says of a name: `PUT …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` has this one take the image
-/// over, `DELETE` forget it.
+/// Handles a replication request from another manager. `PUT
+/// …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes the tag.
+/// Returns `None` for other requests.
 pub async fn take_over(containers: &Containers, asker: Asker, method: &Method, uri: &Uri) -> Option<Answer> {
     let is_removal = method == Method::DELETE;
     if (method != Method::PUT && !is_removal) || route::parameter(uri.query(), NAMESPACE) != Some(CLUSTER_DOMAIN) {
@@ -177,7 +181,7 @@ pub async fn take_over(containers: &Containers, asker: Asker, method: &Method, u
     else {
         return Some(answer::refusal(StatusCode::BAD_REQUEST, "UNSUPPORTED", "a tag and a digest are needed"));
     };
-    // Managers of the release before do not say since when.
+    // Managers of the previous version do not send a timestamp.
     let since = route::parameter(uri.query(), SINCE).and_then(|since| since.parse().ok()).unwrap_or_else(now);
     Some(match follow(containers, &format!("{CLUSTER_DOMAIN}/{name}:{tag}"), Meaning { since, digest }).await {
         Ok(()) => answer::bare(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
@@ -185,7 +189,7 @@ pub async fn take_over(containers: &Containers, asker: Asker, method: &Method, u
     })
 }
 
-/// Has a name mean here what it means to another manager.
+/// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
 async fn follow(containers: &Containers, name: &str, meaning: Meaning) -> crate::Result<()> {
     let (store, name) = (containers.images().clone(), name.parse::<Reference>()?);
     let Some(digest) = meaning.digest else {
@@ -203,8 +207,8 @@ async fn follow(containers: &Containers, name: &str, meaning: Meaning) -> crate:
     .await
 }
 
-/// Brings what other managers have under names of the cluster's, for as long as this node is one of them, and lets go of what they have
-/// removed: so a manager that joins has all soon, and one that was away what it has missed.
+/// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is how a
+/// new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
 pub async fn catch_up(containers: Containers) {
     loop {
         let is_complete = containers.sources().is_publisher() && caught_up(&containers).await;
@@ -212,7 +216,7 @@ pub async fn catch_up(containers: Containers) {
     }
 }
 
-/// Whether all managers were heard.
+/// Synchronizes tags once. Returns whether all other managers responded.
 async fn caught_up(containers: &Containers) -> bool {
     let (sources, store) = (containers.sources(), containers.images().clone());
     let managers = sources.neighbours().managers();

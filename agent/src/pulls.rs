@@ -1,4 +1,5 @@
-//! Images that tasks of this node wait for. Managers are not told of every byte: how far one has come is for whoever asks.
+//! Tracks the image pulls that this node's tasks are waiting for. Progress is available on request and is not streamed
+//! to the managers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,24 +8,24 @@ use image::registry::{Event, LayerState, Reporter};
 use image::{Digest, Reference};
 use tokio::sync::mpsc;
 
-/// News that wait to be heard.
+/// Capacity of the progress event channel.
 const AHEAD: usize = 64;
 
-/// An image on its way.
+/// The progress of one image pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pull {
-    /// Its whole name, with its digest.
+    /// The full image reference, including the digest.
     pub image: String,
-    /// Who is asked: nodes or a registry, each a host with its port.
+    /// The nodes or the registry being pulled from, each as `host:port`.
     pub from: Vec<String>,
-    /// Why something is tried again.
+    /// The reason for the current retry, if any.
     pub trouble: Option<String>,
-    /// Of each layer that the node lacked, the bytes that have come and all.
+    /// The bytes received and total bytes of each layer that the node was missing.
     layers: BTreeMap<Digest, (u64, u64)>,
 }
 
 impl Pull {
-    /// The bytes that have come, and all that are to come; none where that is not known yet.
+    /// Returns the bytes received and the total bytes. Both are zero while the sizes are unknown.
     pub fn bytes(&self) -> (u64, u64) {
         self.layers.values().fold((0, 0), |(have, all), (own, size)| (have + own, all + size))
     }
@@ -50,11 +51,11 @@ impl Pull {
     }
 }
 
-/// Those that are under way, by the numbers of who waits.
+/// The pulls in progress, keyed by a number that identifies the waiting caller.
 #[derive(Debug, Default)]
 pub struct Pulls(Mutex<BTreeMap<u64, Pull>>);
 
-/// Forgets one when nobody waits for it any more.
+/// Removes a pull from the list when its caller stops waiting.
 struct Waiting<'a>(&'a Pulls, u64);
 
 impl Drop for Waiting<'_> {
@@ -68,12 +69,12 @@ impl Pulls {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All of them.
+    /// Returns the progress of all active pulls.
     pub fn list(&self) -> Vec<Pull> {
         self.locked().values().cloned().collect()
     }
 
-    /// Does `work`, which brings `image` and tells of it.
+    /// Runs `work`, which pulls `image`, and tracks the progress events that it reports.
     pub async fn follow<F: Future>(&self, image: &Reference, work: impl FnOnce(Reporter) -> F) -> F::Output {
         let waiting = {
             let mut pulls = self.locked();
@@ -105,7 +106,7 @@ mod tests {
             Event::Layer { digest, state, current, total: 100, detail }
         };
         let see = async |change: &str, expected: ((u64, u64), Option<&str>)| {
-            // What was told is heard by and by.
+            // Yield so that the queued events are processed.
             for _ in 0..10 {
                 tokio::task::yield_now().await;
             }

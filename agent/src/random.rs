@@ -1,4 +1,4 @@
-//! Randomness for ids and names: the shells draw it here and hand it to the pure parts.
+//! Random bytes for IDs and names. The I/O layer generates them here and passes them to the pure logic.
 
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -10,14 +10,14 @@ fn fill(bytes: &mut [u8]) -> Result<()> {
         .map_err(|_| Error::io("read", "/dev/urandom")(std::io::Error::other("the kernel gives no random bytes")))
 }
 
-/// For an object id.
+/// Returns 128 random bits for an object ID.
 pub fn bits128() -> Result<u128> {
     let mut bytes = [0; 16];
     fill(&mut bytes)?;
     Ok(u128::from_ne_bytes(bytes))
 }
 
-/// For a container id.
+/// Returns 256 random bits for a container ID.
 pub fn bits256() -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     fill(&mut bytes)?;

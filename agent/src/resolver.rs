@@ -1,11 +1,11 @@
-//! Addresses of hosts that users name, for what takes addresses only.
+//! Resolves user-supplied host names for components that accept only IP addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The address of a host, asked of name servers when it is needed. Blocks, on a thread that may wait.
+/// Resolves `host` to an IP address, querying DNS if necessary. This blocks, so call it from a blocking thread.
 ///
 /// # Errors
-/// Why there is none.
+/// Returns a message if the name cannot be resolved.
 pub fn address(host: &str) -> Result<IpAddr, String> {
     if host == "localhost" {
         return Ok(Ipv4Addr::LOCALHOST.into());

@@ -1,7 +1,7 @@
-//! The stream to the managers: assignments come down, statuses and heartbeats go up.
+//! The agent's session with a manager: it receives assignments and sends task statuses and heartbeats.
 //!
-//! It is made again whenever it breaks; containers do not notice. After each reconnection every status is sent anew, which
-//! does no harm: a manager passes over what it knows by its revision.
+//! The session reconnects whenever it breaks, without affecting containers. All statuses are resent after each
+//! reconnect. This is harmless, because managers ignore revisions they have already seen.
 
 mod attempts;
 mod outgoing;
@@ -33,44 +33,45 @@ use crate::{Error, Result, clock};
 use attempts::Attempts;
 pub(crate) use attempts::CONNECT;
 
-/// Messages to the manager that may wait for the network.
+/// Number of outgoing messages that can be queued for the manager.
 const QUEUE: usize = 16;
-/// Statuses that come within this time ride in one message.
+/// Status changes within this interval are batched into one message.
 const COALESCE: Duration = Duration::from_millis(2);
-/// Changes of volumes within this time ride in one description of the node.
+/// Container, volume and image changes within this interval are batched into one node description.
 const DESCRIBE: Duration = Duration::from_millis(100);
-/// Of so many images a node says that it has them.
+/// Maximum number of images that a node lists in its description.
 const IMAGES: usize = 32;
-/// How often it is looked which subnets the host has.
+/// Interval between checks of the host's subnets.
 const SURROUNDINGS: Duration = Duration::from_secs(30);
-/// How long the first session waits for the node's network: no longer than managers wait for a node.
+/// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
+/// for a node.
 const NETWORK: Duration = Duration::from_secs(2);
-/// How long a manager may take to welcome.
+/// Timeout for the manager's response to the agent's hello.
 const WELCOME: Duration = Duration::from_secs(10);
 
-/// Where managers are.
+/// How to reach the managers, and this node's identity and addresses in the cluster.
 #[derive(Debug, Clone)]
 pub struct Managers {
-    /// The id that the managers assigned to this node when it joined; `None` if it uses its local id.
+    /// The ID that the managers assigned to this node when it joined, or `None` if it uses its local ID.
     pub node: Option<NodeId>,
-    /// The socket of this machine's, if it has one. It is tried first.
+    /// The Unix socket of the local manager, if there is one. It is tried first.
     pub socket: Option<PathBuf>,
-    /// Where others listen.
+    /// The addresses of the remote managers.
     pub addresses: Vec<SocketAddr>,
-    /// How to speak to those.
+    /// The TLS configuration for connecting to remote managers.
     pub tls: Option<Arc<ClientConfig>>,
-    /// Where other nodes' packets reach this one; `None` while it is alone.
+    /// The address at which other nodes send container traffic to this node. `None` on a standalone node.
     pub reached: Option<IpAddr>,
-    /// Who this node is to other nodes; `None` while it is alone.
+    /// This node's TLS identity in the cluster. `None` on a standalone node.
     pub identity: Option<Arc<Identity>>,
-    /// Where other nodes ask this one for images.
+    /// The address at which this node serves images to other nodes.
     pub images: Option<SocketAddr>,
-    /// SHA-256 of the certificate of the CA that this node's own is of; empty while it is alone.
+    /// SHA-256 digest of the CA certificate that issued this node's certificate. Empty on a standalone node.
     pub authority: Vec<u8>,
 }
 
 impl Managers {
-    /// The one on this machine, and no other.
+    /// Creates a configuration that uses only the local manager.
     pub fn local(socket: PathBuf) -> Self {
         Self {
             node: None,
@@ -88,7 +89,8 @@ impl Managers {
         usize::from(self.socket.is_some()) + if self.tls.is_some() { self.addresses.len() } else { 0 }
     }
 
-    /// The connection to try after so many that failed; it may take so long.
+    /// Connects to a manager. `failures` is the number of failed attempts so far and selects the next manager in
+    /// rotation.
     pub(crate) async fn connect(&self, failures: usize, patience: Duration) -> Result<Channel> {
         let number = failures % self.count().max(1);
         if let Some(socket) = self.socket.as_ref().filter(|_| number == 0) {
@@ -102,7 +104,7 @@ impl Managers {
     }
 }
 
-/// The id by which clients and managers know this node. It changes when the node joins or leaves a cluster.
+/// The ID by which clients and managers know this node. It changes when the node joins or leaves a cluster.
 #[derive(Debug, Clone)]
 pub struct CurrentId {
     pub(crate) local: NodeId,
@@ -110,93 +112,93 @@ pub struct CurrentId {
 }
 
 impl CurrentId {
-    /// Returns the id that managers assigned, or else the local id.
+    /// Returns the ID that the managers assigned, or else the local ID.
     pub fn get(&self) -> NodeId {
         self.managers.borrow().node.unwrap_or(self.local)
     }
 }
 
-/// How it stands with the managers.
+/// The state of the agent's connection to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// What they say of the cluster, once it is open to others.
+    /// The managers' description of the cluster, once the cluster accepts other nodes.
     pub view: Option<View>,
-    /// Why there is no session.
+    /// The reason there is currently no session.
     pub error: Option<String>,
-    /// Why there will be none: this node's certificate has ended, and no manager gives it the next one.
+    /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
     pub uncertified: Option<String>,
 }
 
-/// What managers say of the cluster.
+/// Information about the cluster, as reported by the managers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// Where they listen.
+    /// The managers' addresses.
     pub managers: Vec<String>,
-    /// What this node is to be.
+    /// The role that this node should have.
     pub role: NodeRole,
-    /// Whom to trust, PEM; empty if they do not say.
+    /// The trusted CA certificates in PEM format, or empty if the managers sent none.
     pub ca: String,
-    /// What secrets and configs hold may be on this node's disk, sealed.
+    /// Whether secrets and configs may be stored, encrypted, on this node's disk.
     pub keeps_contents: bool,
 }
 
-/// What the managers have said last.
+/// The latest assignments received from the managers.
 #[derive(Debug, Clone)]
 pub struct Told {
-    /// When.
+    /// The message that delivered the latest change.
     pub message: MessageId,
-    /// The id under which this node was told.
+    /// The node ID to which the assignments were sent.
     pub node: NodeId,
-    /// All of it.
+    /// The complete set of assignments.
     pub assignments: Arc<Assignments>,
 }
 
 impl Told {
-    /// What an earlier daemon was told.
+    /// Wraps the assignments that the previous daemon stored.
     pub fn before(node: NodeId, assignments: Assignments) -> Self {
         Self { message: MessageId::default(), node, assignments: Arc::new(assignments) }
     }
 }
 
-/// A message of the managers.
+/// Identifies an assignments message from the managers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MessageId {
-    /// Its session, counted from the start of the agent.
+    /// The session number, counted from the agent's start.
     pub session: u64,
-    /// Its number there.
+    /// The message's sequence number within the session.
     pub sequence: u64,
 }
 
-/// What a session works with.
+/// The state and dependencies of the agent's session loop.
 pub struct Session {
-    /// This node's local id, which it uses unless [`Managers::node`] is set.
+    /// This node's local ID, which it uses unless [`Managers::node`] is set.
     pub local_id: NodeId,
-    /// What it says of itself.
+    /// The static part of the node's description.
     pub description: NodeDescription,
-    /// Where managers are.
+    /// The current configuration for reaching the managers.
     pub managers: watch::Receiver<Managers>,
-    /// How it stands with them.
+    /// Publishes the state of the connection.
     pub status: watch::Sender<SessionStatus>,
-    /// Whose statuses are reported.
+    /// The containers whose task statuses are reported.
     pub containers: Containers,
-    /// Where assignments go; until the first full set has come, what an earlier daemon was given.
+    /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
     pub assigned: watch::Sender<Option<Told>>,
-    /// The last message that was handed to the network, and which of its applications brings it into force.
+    /// The last message passed to the network controller, and the apply request that puts it into effect.
     pub handed: watch::Receiver<(MessageId, u64)>,
-    /// The node's network.
     pub networks: Arc<Networks>,
-    /// What answers the managers' calls.
+    /// Opens reverse tunnels through which managers call this node.
     pub carrier: Carrier,
-    /// This node's end of the mesh, which belongs to what it says of itself.
+    /// This node's WireGuard endpoint, which is part of its description.
     pub mesh: watch::Receiver<Option<MeshEnd>>,
 }
 
 impl Session {
-    /// Runs until the agent ends.
+    /// Maintains a session, reconnecting as needed, until the agent shuts down.
     pub async fn run(self) {
         let mut attempts = Attempts::default();
         let mut changes = self.managers.clone();
-        // Others lead nothing to a node that says nothing of its end of the mesh: an earlier daemon's has to be known again.
+        // Other nodes route no traffic to a node that reports no WireGuard endpoint, so first wait for the previous
+        // daemon's endpoint to be restored.
         self.networks.tried(NETWORK).await;
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
@@ -214,7 +216,7 @@ impl Session {
             tracing::debug!(reason, "no session with a manager; trying again");
             self.status.send_modify(|status| status.error = Some(reason));
             if self.handed.has_changed().is_err() {
-                return; // The agent has ended.
+                return; // The agent has shut down.
             }
             tokio::time::sleep(attempts.failed(managers.count())).await;
         }
@@ -260,7 +262,7 @@ impl Session {
             (managers.images, managers.authority.clone(), managers.identity.is_none())
         };
         let mesh = mesh.map(|end| MeshEnd { images, ..end });
-        // Where there is no other node nobody need choose.
+        // A standalone node omits these lists, because there is no other node to choose between.
         let volumes = if is_alone { BTreeSet::new() } else { self.containers.volumes().only_here() };
         let attached = if is_alone { Vec::new() } else { self.networks.attached() };
         let latest = if is_alone { BTreeSet::new() } else { self.containers.images().latest(IMAGES) };
@@ -268,7 +270,7 @@ impl Session {
         NodeDescription { mesh, authority, volumes, attached, images, ..self.description.clone() }
     }
 
-    /// What the node has beside its managers' networks, or what it had as far as is known.
+    /// Returns the subnets that the node uses outside swarm networks, or `before` if they cannot be read.
     async fn subnets(&self, before: BTreeMap<IpSubnet, String>) -> BTreeMap<IpSubnet, String> {
         self.networks.surroundings().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "it cannot be seen which subnets this node has");
@@ -276,7 +278,7 @@ impl Session {
         })
     }
 
-    /// Says what has changed of the node itself.
+    /// Sends the node's description whenever it changes.
     async fn describe(
         &self,
         outgoing: &mpsc::Sender<AgentMessage>,
@@ -284,9 +286,9 @@ impl Session {
         mut told: NodeDescription,
     ) -> Result<()> {
         let mut managers = self.managers.clone();
-        // Containers bring volumes along.
+        // Container changes can add or remove volumes.
         let mut containers = self.containers.changes();
-        // A claim may have come since the hello.
+        // An address claim may have been added since the hello.
         containers.mark_changed();
         let mut images = self.containers.images().changes();
         let mut look = tokio::time::Instant::now() + SURROUNDINGS;
@@ -321,7 +323,7 @@ impl Session {
         incoming: &mut tonic::Streaming<ManagerMessage>,
         call: &impl Fn(Call),
     ) -> Result<()> {
-        // Differences are against what this session has sent; before its full set nothing can be applied.
+        // Diffs are relative to what this session has sent, so none can be applied before its first full set.
         let mut known: Option<Assignments> = None;
         loop {
             let message = match incoming.message().await {
@@ -358,7 +360,8 @@ impl Session {
         }
     }
 
-    /// Why there is no session. Who has another node's key in the mesh is let in with one of its own.
+    /// Converts a session failure to an error. If the manager rejected this node because another node has its WireGuard
+    /// key, generates a new key for the next attempt.
     async fn refused(&self, status: tonic::Status) -> Error {
         if status.code() == tonic::Code::AlreadyExists {
             self.networks.renew_key().await;
@@ -366,7 +369,8 @@ impl Session {
         broken(status)
     }
 
-    /// Says how far the node's network is: elsewhere a task may end only when this node leads nobody to it any more.
+    /// Acknowledges assignments once the node's network has applied them. A task on another node may stop only after
+    /// this node no longer routes traffic to it.
     async fn acknowledge(&self, session: u64, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
         let mut handed = self.handed.clone();
         let mut told = 0;
@@ -380,7 +384,7 @@ impl Session {
         }
     }
 
-    /// Sends every status once, then those that change.
+    /// Sends every task status once, then each status that changes.
     async fn report(&self, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
         let mut changes = self.containers.changes();
         let mut sent: BTreeMap<TaskId, u64> = BTreeMap::new();
@@ -404,14 +408,15 @@ impl Session {
     }
 }
 
-/// Resolves a little after a change, and with it those that follow at once.
+/// Waits for a change and then for a short delay, so that closely following changes are handled together.
 async fn coalesced(changes: &mut watch::Receiver<u64>) -> std::result::Result<(), watch::error::RecvError> {
     changes.changed().await?;
     tokio::time::sleep(DESCRIBE).await;
     Ok(())
 }
 
-/// Resolves when managers are elsewhere. A longer list of them is for the next session.
+/// Resolves when the local manager socket or this node's ID changes. Changes to the address list only affect the next
+/// session.
 async fn other_managers(changes: &mut watch::Receiver<Managers>, before: &Managers) {
     let differs = |now: &Managers| now.socket != before.socket || now.node != before.node;
     if changes.wait_for(differs).await.is_err() {
@@ -429,7 +434,7 @@ async fn welcome(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Dura
     let message = message.map_err(|_| Error::Session("the manager did not answer within 10 s".into()))?;
     match message.map_err(broken)? {
         Some(ManagerMessage { message: Some(FromManager::Welcome(Welcome { protocol, heartbeat_period, .. })) }) => {
-            // Managers of releases before say their only version, whatever the agent speaks.
+            // Managers of earlier releases report their only version, regardless of what the agent supports.
             let agreed = SESSION.agree("this agent", ("the manager", Versions::told(protocol, 0)));
             agreed.map_err(Error::Session)?;
             Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))

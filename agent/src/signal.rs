@@ -1,4 +1,4 @@
-//! Signals by name and number, as Docker takes them: `SIGTERM`, `term`, `15`, `SIGRTMIN+3`. Pure.
+//! Parses signal names and numbers as Docker accepts them: `SIGTERM`, `term`, `15`, `SIGRTMIN+3`. Pure.
 
 use crate::Error;
 
@@ -37,21 +37,21 @@ const NAMES: [(&str, i32); 33] = [
     ("SYS", 31),
     ("POLL", 29),
 ];
-/// As libc shows them: the first two real-time signals are its own.
+/// `SIGRTMIN` as libc defines it. libc reserves the first two real-time signals.
 const RTMIN: i32 = 34;
 const RTMAX: i32 = 64;
 
-/// SIGINT.
+/// The number of `SIGINT`.
 pub const INT: i32 = 2;
-/// SIGKILL.
+/// The number of `SIGKILL`.
 pub const KILL: i32 = 9;
-/// SIGTERM, which asks a process to end unless its image says otherwise.
+/// The number of `SIGTERM`, the stop signal unless the image specifies another.
 pub const TERM: i32 = 15;
 
-/// The number of the signal that `text` means.
+/// Parses a signal name or number.
 ///
 /// # Errors
-/// [`Error::Signal`] if it means none.
+/// Returns [`Error::Signal`] if `text` is not a valid signal.
 pub fn parse(text: &str) -> Result<i32, Error> {
     let error = || Error::Signal { text: text.chars().take(40).collect() };
     if let Ok(number) = text.parse::<i32>() {

@@ -1,7 +1,7 @@
-//! What containers use, read from their cgroups and from /proc.
+//! Reads container resource usage from cgroups and `/proc`.
 //!
-//! A file that is missing counts nothing. Hundreds of containers are read each second: files stay open between two readings,
-//! as far as descriptors allow, and one buffer is used again for all of them.
+//! A missing file counts as zero. Hundreds of containers are read every second, so files stay open between samples as
+//! far as the descriptor limit allows, and one buffer is reused for all of them.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -10,74 +10,75 @@ use std::path::{Path, PathBuf};
 
 use crate::cgroup::Cgroup;
 
-/// v1 writes a number near `i64::MAX`, rounded to pages, for "no limit".
+/// Threshold above which a cgroup v1 memory limit means "no limit". The kernel reports that as `i64::MAX` rounded to
+/// pages.
 const V1_UNLIMITED: u64 = 1 << 62;
 
-/// Counters of one container at one moment.
+/// The resource counters of one container at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sample {
     /// CPU time in nanoseconds.
     pub cpu: u64,
-    /// Bytes of memory, file cache included.
+    /// Memory usage in bytes, including the page cache.
     pub memory: u64,
-    /// Of them inactive file cache, which `docker stats` does not count.
+    /// The part of `memory` that is inactive page cache, which `docker stats` does not count.
     pub inactive_file: u64,
-    /// `None`: unlimited.
+    /// The memory limit in bytes, or `None` if unlimited.
     pub memory_limit: Option<u64>,
-    /// Processes and threads.
+    /// The number of processes and threads.
     pub pids: u64,
-    /// Bytes received.
+    /// Network bytes received.
     pub received: u64,
-    /// Bytes sent.
+    /// Network bytes sent.
     pub sent: u64,
     /// Bytes read from block devices.
     pub block_read: u64,
-    /// Bytes written to them.
+    /// Bytes written to block devices.
     pub block_written: u64,
 }
 
-/// Counters of the host.
+/// The resource counters of the host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HostSample {
-    /// CPU time that has passed on all CPUs, in nanoseconds.
+    /// Total elapsed CPU time across all CPUs, in nanoseconds.
     pub cpu: u64,
-    /// CPUs.
+    /// The number of CPUs.
     pub cpus: u32,
-    /// Bytes of memory.
+    /// Total memory in bytes.
     pub memory: u64,
 }
 
-/// Of the descriptors that this process may have, so large a part is kept open by one reader: one in so many.
+/// One reader keeps at most `RLIMIT_NOFILE` divided by this number of files open.
 const SHARE: u64 = 16;
-/// What a file of counters has room in mostly.
+/// Initial buffer size in bytes, enough for most counter files.
 const BUFFER: usize = 8 << 10;
 
-/// Reads counters, again and again.
+/// Reads resource counters repeatedly, keeping their files open between samples.
 #[derive(Debug, Default)]
 pub struct Reader {
     buffer: Vec<u8>,
     open: HashMap<PathBuf, Open>,
-    /// Counts the readings.
+    /// The number of the current sampling round.
     round: u64,
 }
 
-/// A file that stays open.
+/// A counter file that is kept open.
 #[derive(Debug)]
 struct Open {
     file: File,
-    /// When it was last read.
+    /// The round in which the file was last read.
     round: u64,
 }
 
 impl Reader {
-    /// A file as text; empty if it can't be read.
+    /// Reads a file as text, or returns an empty string if it cannot be read.
     fn text(&mut self, path: &Path) -> &str {
         let length = self.read(path);
         std::str::from_utf8(&self.buffer[..length]).unwrap_or_default()
     }
 
-    /// Reads a file into the buffer. One that is open is read from its start again, which makes the kernel count anew; after
-    /// its cgroup or process is gone that fails, and whatever has its name now is opened.
+    /// Reads a file into the buffer and returns its length. A cached file is reread from offset 0, which makes the
+    /// kernel regenerate it. If that fails because its cgroup or process was removed, the path is opened again.
     fn read(&mut self, path: &Path) -> usize {
         if let Some(open) = self.open.get_mut(path) {
             open.round = self.round;
@@ -94,7 +95,7 @@ impl Reader {
         length
     }
 
-    /// Ends a reading: files that it had no use for are closed.
+    /// Ends a sampling round and closes the files that it did not use.
     pub fn finish(&mut self) {
         let round = self.round;
         self.open.retain(|_, open| open.round == round);
@@ -105,7 +106,7 @@ impl Reader {
         self.text(&dir.join(file)).trim().parse().ok()
     }
 
-    /// The host now.
+    /// Samples the host's counters.
     pub fn host(&mut self) -> HostSample {
         let ticks = rustix::param::clock_ticks_per_second().max(1);
         let memory = keyed(self.text(Path::new("/proc/meminfo")), "MemTotal:").unwrap_or(0) * 1024;
@@ -113,7 +114,8 @@ impl Reader {
         HostSample { cpu: busy.saturating_mul(1_000_000_000 / ticks), cpus, memory }
     }
 
-    /// A container now. `network`: the first process, if the container has interfaces of its own.
+    /// Samples a container's counters. `network` is the PID of its init process, or `None` if it uses the host's
+    /// network.
     pub fn container(&mut self, cgroup: &Cgroup, network: Option<u32>) -> Sample {
         let mut sample = if cgroup.is_unified() { self.unified(cgroup) } else { self.legacy(cgroup) };
         if let Some(pid) = network {
@@ -123,7 +125,7 @@ impl Reader {
         sample
     }
 
-    /// Bytes received and sent by a device of the host.
+    /// Returns the bytes received and sent on a host network interface.
     pub fn device(&mut self, name: &str) -> (u64, u64) {
         traffic(self.text(Path::new("/proc/self/net/dev")), |other| other == name)
     }
@@ -166,7 +168,7 @@ impl Reader {
     }
 }
 
-/// The whole of a file, from its start; how long it is.
+/// Reads an entire file from offset 0 into `buffer` and returns its length.
 fn fill(file: &File, buffer: &mut Vec<u8>) -> std::io::Result<usize> {
     buffer.resize(buffer.len().max(BUFFER), 0);
     let mut length = 0;
@@ -185,19 +187,19 @@ fn most_open() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX) / SHARE
 }
 
-/// The number after `key` in lines of `key value`.
+/// Returns the number that follows `key` in text made of `key value` lines.
 fn keyed(text: &str, key: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(key).filter(|rest| rest.starts_with(' ')))?;
     value.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Ticks of all CPUs together, and how many CPUs there are, in the text of /proc/stat. (proc(5))
+/// Parses `/proc/stat` into the total ticks of all CPUs and the number of CPUs (proc(5)).
 fn host_cpu(text: &str) -> (u64, u32) {
     let mut ticks = 0;
     let mut cpus = 0;
     for line in text.lines().take_while(|line| line.starts_with("cpu")) {
         match line.strip_prefix("cpu ") {
-            // The first eight; guests are in the first two already.
+            // Sum only the first eight fields, because guest time is already included in the first two.
             Some(all) => ticks = all.split_ascii_whitespace().take(8).filter_map(|n| n.parse::<u64>().ok()).sum(),
             None => cpus += 1,
         }
@@ -205,7 +207,7 @@ fn host_cpu(text: &str) -> (u64, u32) {
     (ticks, cpus)
 }
 
-/// Bytes received and sent on the interfaces that are meant, in the text of /proc/net/dev.
+/// Sums the bytes received and sent on the selected interfaces in the text of `/proc/net/dev`.
 fn traffic(text: &str, is_meant: impl Fn(&str) -> bool) -> (u64, u64) {
     let lines = text.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| is_meant(name.trim()));
     lines.fold((0, 0), |(received, sent), (_, counters)| {
@@ -214,7 +216,7 @@ fn traffic(text: &str, is_meant: impl Fn(&str) -> bool) -> (u64, u64) {
     })
 }
 
-/// Sum over devices of lines like `8:0 Read 4096`.
+/// Sums lines such as `8:0 Read 4096` over all devices.
 fn v1_block_bytes(text: &str, operation: &str) -> u64 {
     let of_line = |line: &str| {
         let mut fields = line.split(' ');
@@ -224,7 +226,7 @@ fn v1_block_bytes(text: &str, operation: &str) -> u64 {
     text.lines().filter_map(of_line).fold(0, u64::saturating_add)
 }
 
-/// Sum over devices of fields like `rbytes=4096`.
+/// Sums fields such as `rbytes=4096` over all devices.
 fn v2_block_bytes(text: &str, key: &str) -> u64 {
     let of_field = |field: &str| field.strip_prefix(key)?.parse::<u64>().ok();
     text.split_ascii_whitespace().filter_map(of_field).fold(0, u64::saturating_add)

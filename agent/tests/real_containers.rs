@@ -1,7 +1,8 @@
-//! Containers on the real stack: images, shims with the runtime in them, network namespaces, netd, the database.
+//! Integration tests that run containers on the real stack: images, shims with the embedded runtime, network
+//! namespaces, netd and the database.
 //!
-//! No test harness: this program is its own `orca shim`, `orca netd` and `orca unpack`, and first leaves the host's network
-//! and mounts for namespaces of its own. Needs root; never skips.
+//! There is no test harness. This binary also acts as `orca shim`, `orca netd` and `orca files`, and first moves into
+//! private network and mount namespaces. It requires root and never skips.
 #![allow(clippy::unwrap_used)]
 
 use std::io::Write;
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A network and mounts of its own, so that nothing of the host's is touched.
+/// Enters private network and mount namespaces so that the host is not affected.
 fn isolate() {
     use nix::mount::{MsFlags, mount};
     use nix::sched::{CloneFlags, unshare};
@@ -121,7 +122,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // A failed test leaves shims and netd: those whose command line names this test's own directory.
+        // A failed test leaves shims and netd running. Kill those whose command line contains this test's directory.
         let dir = self.dir.display().to_string();
         for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
             let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
@@ -130,13 +131,13 @@ impl Drop for Node {
                 let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
             }
         }
-        // Mounts of the run directory end with this program's mount namespace.
+        // The run directory's mounts disappear with this process's mount namespace.
         let _ = nix::mount::umount2(&self.dir.join("run/secrets"), nix::mount::MntFlags::MNT_DETACH);
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// A static busybox, its applets, users, and a directory that volumes are filled from.
+/// Builds an image archive with a static busybox, its applets, users, and a directory for populating volumes.
 fn image() -> Vec<u8> {
     let busybox = ["/bin/busybox", "/usr/bin/busybox"].into_iter().find(|path| Path::new(path).exists());
     let busybox = std::fs::read(busybox.expect("busybox-static is needed: apt-get install busybox-static")).unwrap();
@@ -154,7 +155,7 @@ fn image() -> Vec<u8> {
     tar.finish()
 }
 
-/// The few lines of ustar that the image needs.
+/// A minimal ustar writer for the test image.
 struct Tar(Vec<u8>);
 
 fn tar_writer() -> Tar {
@@ -282,7 +283,7 @@ async fn runs_and_exits(agent: &Agent) {
     let mut as_user = request("id -u; echo $HOME");
     as_user.spec.user = Some("app".into());
     assert_eq!(run(agent, as_user).await.1, "1000\n/home/app\n");
-    // The time of one run, for the eye; benchmarks are elsewhere.
+    // Print the duration of one run for information only. This is not a benchmark.
     let begin = Instant::now();
     let mut quick = request("true");
     quick.auto_remove = true;
@@ -351,7 +352,8 @@ async fn volumes(agent: &Agent) {
     inherited_volumes(agent).await;
 }
 
-/// What has never run gives its volumes to others filled, and the last one that has an anonymous one takes it along.
+/// Checks that a container that has never run shares populated volumes, and that an anonymous volume is removed with
+/// its last user.
 async fn inherited_volumes(agent: &Agent) {
     let containers = agent.containers();
     let with = |target: &str, source| {
@@ -409,7 +411,7 @@ async fn lives(agent: &Agent) {
         view.status.restart_count == 2 && view.status.phase == model::ContainerPhase::Exited
     })
     .await;
-    // One run, then two, then three lines: the writable layer and the log were kept.
+    // The three runs print one, two and three lines, which shows that the writable layer and the log were kept.
     assert_eq!(output(&containers.log_path(created.id)).lines().count(), 6);
     containers.remove(created.id, false, true).await.unwrap();
 

@@ -1,4 +1,5 @@
-//! `commits SOCKET CLIENTS SECONDS`: how many configs so many clients create a second on a daemon, each after the other.
+//! Benchmark of Raft commit throughput. `commits SOCKET CLIENTS SECONDS` prints how many configs per second the daemon
+//! creates, with each client sending one request at a time.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use api::types::ConfigSpec;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-// One thread: the processors are the cluster's.
+// Use a single thread, to leave the CPUs to the cluster under test.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -28,7 +29,7 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates one config after the other until the end; how many.
+/// Creates configs one at a time until `end`, and returns how many were created.
 async fn write(socket: PathBuf, client: u32, end: Instant) -> Result<u64, Failure> {
     let mut control = ControlClient::new(connect(&Endpoint::Unix(socket)).await?);
     let mut written = 0;

@@ -1,5 +1,5 @@
-//! A connection within a stream of messages, to a node that nobody can connect to: the node opens the stream, and answers its own API
-//! there.
+//! Reverse tunnels: a byte stream inside a gRPC stream. A node that accepts no inbound connections opens the stream and
+//! serves its API over it.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
@@ -7,23 +7,25 @@ use tonic::Streaming;
 
 use crate::dispatcher::Piece;
 
-/// The header of a call that another node is to answer: that node's id. In the answer it is the node's host name.
+/// The metadata key that selects the node to serve a proxied call. It holds the node id in a request and the node's
+/// hostname in a response.
 pub const NODE: &str = "orca-node";
 
-/// Length of a ticket.
+/// The length of a tunnel ticket in bytes.
 pub const TICKET: usize = 16;
 
-/// Most bytes of a piece, and of those that wait on one side of it.
+/// The maximum size of a chunk in bytes, which is also the buffer size of each direction.
 const PIECE: usize = 64 << 10;
 
-/// Pieces that wait for the network.
+/// The number of chunks that may be queued for sending.
 pub const PIECES: usize = 4;
 
-/// Bytes of one stream, and of one carried connection, that may be under way: what a node has for who does not read.
+/// The HTTP/2 flow-control window in bytes for a tunnel and each of its streams. It bounds what a node buffers for a
+/// client that does not read.
 pub const WINDOW: u32 = 1 << 20;
 
-/// Calls that a node answers for the cluster's managers: looking, what goes on within a container, and images that are copied. What makes,
-/// ends or removes containers is desired state, or the node's own.
+/// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, and image copies. Containers
+/// are created, stopped and removed only through desired state or by the node's local clients.
 const CALLS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/Stats",
@@ -49,13 +51,13 @@ const CALLS: &[&str] = &[
     "/orca.files.v1.Files/Export",
 ];
 
-/// Whether a node answers this call for the cluster's managers.
+/// Returns whether managers may proxy the RPC at `path` to a node.
 pub fn is_answered(path: &str) -> bool {
     CALLS.contains(&path)
 }
 
-/// A connection over the pieces of both directions, and what moves them; the connection ends with it. Who does not read makes the other
-/// side wait.
+/// Bridges a pair of gRPC streams to a byte stream. Returns the byte stream and a future that pumps the data. The
+/// tunnel closes when that future ends. A slow reader applies backpressure to the other side.
 pub fn carry<M: Send + 'static>(
     mut incoming: Streaming<Piece>,
     outgoing: mpsc::Sender<M>,

@@ -23,43 +23,43 @@ use crate::image::images_client::ImagesClient;
 use crate::network::networks_client::NetworksClient;
 use crate::node::node_client::NodeClient;
 
-/// Largest message that is read, in bytes, by clients and servers; whole stacks and assignments fit. tonic's default is 4 MiB.
+/// The maximum size in bytes of a message that clients and servers decode. It fits whole stacks and assignment sets.
+/// tonic's default is 4 MiB.
 pub const MESSAGE_MAX: usize = 64 << 20;
 
-/// Bytes of one stream, and of one connection, that may be under way: what a container writes crosses in large pieces.
+/// The HTTP/2 flow-control window per stream, in bytes. It is large so that container output is sent in large chunks.
 pub const STREAM_WINDOW: u32 = 4 << 20;
-/// See [`STREAM_WINDOW`].
+/// The HTTP/2 flow-control window per connection, in bytes. See [`STREAM_WINDOW`].
 pub const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Largest HTTP/2 frame: the least number of system calls for much data.
+/// The maximum HTTP/2 frame size in bytes. Large frames reduce system calls during bulk transfers.
 pub const FRAME_MAX: u32 = 1 << 20;
 
-/// Has a socket of this machine hold as much as everybody may ask for (socket(7)): by itself it takes less than one piece of a container's
-/// input or output, and who writes waits in the middle of each.
+/// Raises the socket's send buffer to 1 MiB, or to the unprivileged limit if that is lower (socket(7)). The default
+/// buffer is smaller than one chunk of container I/O, so a writer would block in every chunk.
 pub fn widen(stream: &UnixStream) {
     let _ = rustix::net::sockopt::set_socket_send_buffer_size(stream, 1 << 20);
 }
 
-/// Where a daemon answers.
+/// The address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Endpoint {
-    /// A socket on this machine.
+    /// A local Unix socket.
     Unix(PathBuf),
-    /// Another machine, by its ssh client: what follows `ssh`.
+    /// A remote daemon reached over SSH. Holds the arguments for `ssh`.
     Ssh(Vec<String>),
-    /// Another machine, with certificates.
+    /// A remote daemon reached over TCP with mutual TLS.
     Tcp {
-        /// Its name or address.
+        /// A hostname or IP address.
         host: String,
-        /// Its port.
         port: u16,
     },
 }
 
 impl Endpoint {
-    /// Reads `unix:///run/orca/orca.sock`.
+    /// Parses a `unix://`, `tcp://` or `ssh://` address, such as `unix:///run/orca/orca.sock`.
     ///
     /// # Errors
-    /// [`Error::Address`] for everything else, by name.
+    /// Returns [`Error::Address`] if the address is malformed or has another scheme.
     pub fn parse(address: &str) -> Result<Self, Error> {
         let error = |reason| Err(Error::Address { address: shorten(address), reason });
         match address.split_once("://") {
@@ -80,7 +80,7 @@ impl Endpoint {
     }
 }
 
-/// Docker's port for TLS.
+/// Docker's default port for TLS.
 pub const TLS_PORT: u16 = 2376;
 
 fn tcp(place: &str) -> Option<(String, u16)> {
@@ -94,7 +94,8 @@ fn tcp(place: &str) -> Option<(String, u16)> {
     fine.then(|| (host.to_owned(), port))
 }
 
-/// The arguments of `ssh` for a place; none for what could be taken for an option.
+/// Converts `[USER@]HOST[:PORT][/PATH]` to arguments for `ssh`. Returns `None` if a part is invalid or could be
+/// mistaken for an option.
 fn ssh(place: &str) -> Option<Vec<String>> {
     let (authority, path) = place.find('/').map_or((place, ""), |at| place.split_at(at));
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
@@ -140,7 +141,7 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Channel, Error> {
     }
 }
 
-/// Connects through `ssh`, whose questions and complaints are for the terminal.
+/// Connects through `ssh`. Its prompts and error messages go to the terminal.
 async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
     let own = args.to_vec();
     let connector = tower::service_fn(move |_: Uri| {
@@ -152,7 +153,7 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
             let (Some(stdin), Some(stdout)) = (stdin, stdout) else {
                 return Err(std::io::Error::other("ssh has no pipes"));
             };
-            // The child is reaped when its connection ends, by the runtime.
+            // The Tokio runtime reaps the child after the connection closes.
             Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(stdout, stdin)))
         }
     });
@@ -161,12 +162,12 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
     connected.map_err(|source| Error::Ssh { host: args.join(" "), source })
 }
 
-/// Connects to a daemon's socket. When the connection breaks, the next call of the channel makes a new one.
+/// Connects to a daemon's Unix socket. If the connection breaks, the next call on the channel reconnects.
 ///
 /// # Errors
-/// As [`connect`].
+/// The same as for [`connect`].
 pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
-    // The first connection is made here, so that its error can say what is the matter; it is then handed to the channel.
+    // Make the first connection here to get a specific error, then pass it to the channel.
     let first = UnixStream::connect(path).await.map_err(|source| connect_error(path, source))?;
     widen(&first);
     let mut first = Some(first);
@@ -181,7 +182,7 @@ pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
     });
-    // The name is never resolved; HTTP/2 wants an authority.
+    // HTTP/2 requires an authority. This name is never resolved.
     let target = Target::from_static("http://orca.local")
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -190,10 +191,11 @@ pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
     connected.map_err(|source| Error::Transport { path: path.into(), source })
 }
 
-/// Speaks over a connection that is there already, and is not made again; of each call, and of all, so many bytes may be under way.
+/// Creates a channel over an existing connection, without reconnecting. The tuple holds the flow-control windows in
+/// bytes, per stream and per connection.
 ///
 /// # Errors
-/// [`Error::Remote`] when the other end does not answer.
+/// Returns [`Error::Remote`] if the HTTP/2 handshake fails.
 pub async fn connect_over(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     (each, all): (u32, u32),
@@ -219,7 +221,8 @@ fn connect_error(path: &Path, source: std::io::Error) -> Error {
     }
 }
 
-/// Calls that change nothing, by service and method. `Attach` may give a container input, and start it.
+/// The RPCs that change nothing, as `SERVICE/METHOD`. `Attach` is excluded because it can start a container and write
+/// to its stdin.
 const READING: &[&str] = &[
     "orca.control.v1.Control/GetCluster",
     "orca.control.v1.Control/Locate",
@@ -259,16 +262,16 @@ const READING: &[&str] = &[
     "orca.node.v1.Node/InspectVolume",
 ];
 
-/// What a connection may be used for, and who is meant.
+/// An interceptor that can restrict a connection to read-only RPCs and route its calls to another node.
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
-    /// Calls that change something are refused before they are made.
+    /// Reject mutating RPCs before they are sent.
     pub read_only: bool,
-    /// The node that is to answer, if not the one that is connected to.
+    /// The node that should serve the calls, if it is not the connected node.
     pub node: Option<AsciiMetadataValue>,
 }
 
-/// A connection with its guard.
+/// A channel with a [`Guard`] applied.
 pub type Guarded = InterceptedService<Channel, Guard>;
 
 impl Interceptor for Guard {
@@ -290,37 +293,37 @@ impl Interceptor for Guard {
     }
 }
 
-/// Asks the managers: desired state.
+/// Creates a client for the managers' desired-state API.
 pub fn control_client(channel: Channel, guard: Guard) -> ControlClient<Guarded> {
     ControlClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// An agent's session with the managers: assignments down, statuses up.
+/// Creates a client for an agent's session with the managers, which receives assignments and reports statuses.
 pub fn dispatcher_client(channel: Channel) -> DispatcherClient<Channel> {
     DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// Asks one node: containers, images, volumes.
+/// Creates a client for a node's containers, images and volumes.
 pub fn node_client(channel: Channel, guard: Guard) -> NodeClient<Guarded> {
     NodeClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// Asks one node: its daemon as a program.
+/// Creates a client for inspecting and upgrading a node's daemon.
 pub fn daemon_client(channel: Channel, guard: Guard) -> DaemonClient<Guarded> {
     DaemonClient::new(InterceptedService::new(channel, guard))
 }
 
-/// Asks one node: containers' files.
+/// Creates a client for the filesystems of a node's containers.
 pub fn files_client(channel: Channel, guard: Guard) -> FilesClient<Guarded> {
     FilesClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// Asks one node about its networks.
+/// Creates a client for a node's networks.
 pub fn networks_client(channel: Channel, guard: Guard) -> NetworksClient<Guarded> {
     NetworksClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// Asks one node about registries, names of images and archives.
+/// Creates a client for a node's registry, tag, archive and build operations.
 pub fn images_client(channel: Channel, guard: Guard) -> ImagesClient<Guarded> {
     ImagesClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
 }
@@ -394,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_socket_of_another_group_asks_for_rights_not_for_a_daemon() {
-        // Root may open every socket, so the system's answer to others is made here.
+        // Root can open any socket, so simulate the error that other users get.
         let error = connect_error(Path::new("/run/orca/orca.sock"), ErrorKind::PermissionDenied.into());
         assert!(matches!(error, Error::Permission { .. }), "{error:?}");
         assert!(!error.to_string().contains("orca daemon"), "{error}");

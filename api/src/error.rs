@@ -1,130 +1,106 @@
-//! What can go wrong between Orca's processes.
+//! Errors in communication between Orca's processes.
 
 use std::path::PathBuf;
 
 use tonic::{Code, Status};
 
-/// A failure at the wire.
+/// An error in connecting to a daemon, calling it or decoding a message.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A message lacks a part that it must have.
+    /// A required field is missing from a message.
     #[error("a message has no {0}; is the other side of another version of Orca?")]
     Missing(&'static str),
-    /// A field holds what its type does not have: no id, no address, an enum number that this version does not know.
+    /// A field has an invalid value, such as a malformed id or address, or an unknown enum number.
     #[error("the field {field} cannot be {value:?}")]
     Invalid {
-        /// `message.field`.
+        /// The field, as `message.field`.
         field: &'static str,
-        /// What it holds, shortened.
+        /// The field's value, truncated.
         value: String,
     },
-    /// A list holds two objects of one id.
+    /// A list contains two objects with the same id.
     #[error("the field {field} has {id} twice")]
     Repeated {
-        /// `message.field`.
+        /// The field, as `message.field`.
         field: &'static str,
-        /// Which id.
         id: String,
     },
-    /// An address of a daemon that Orca cannot use.
+    /// A daemon address is malformed or unsupported.
     #[error("cannot use the daemon address {address:?}: {reason}")]
     Address {
-        /// As given, shortened.
+        /// The address as given, truncated.
         address: String,
-        /// What is expected.
+        /// A description of the expected format.
         reason: &'static str,
     },
-    /// There is no socket at that path.
+    /// The daemon's socket does not exist.
     #[error("there is no daemon socket at {}; is the daemon running? start it with `orca daemon`", path.display())]
-    NoSocket {
-        /// Where it was expected.
-        path: PathBuf,
-    },
-    /// The socket is there, but nobody listens: its daemon has ended.
+    NoSocket { path: PathBuf },
+    /// The socket exists but refuses connections, because its daemon has exited.
     #[error("no daemon listens at {}; is it running? start it with `orca daemon`", path.display())]
-    Refused {
-        /// The socket.
-        path: PathBuf,
-    },
-    /// The socket is not for this user.
+    Refused { path: PathBuf },
+    /// The user lacks permission to access the socket.
     #[error("no permission to use the daemon at {}; use sudo, or join the group that owns the socket", path.display())]
-    Permission {
-        /// The socket.
-        path: PathBuf,
-    },
-    /// The system cannot connect to the socket for another reason, such as a path that is too long.
+    Permission { path: PathBuf },
+    /// Connecting to the socket failed for another reason, such as a path that is too long.
     #[error("cannot connect to the daemon at {}: {source}", path.display())]
-    Connect {
-        /// The socket.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// `ssh` could not be started, or no daemon answered through it.
+    Connect { path: PathBuf, source: std::io::Error },
+    /// `ssh` could not be started, or no daemon responded through it.
     #[error(
         "cannot reach a daemon by `ssh {host}`: {}; does that command work, and is orca there?",
         root_cause(source)
     )]
     Ssh {
-        /// The arguments of `ssh`.
+        /// The arguments passed to `ssh`.
         host: String,
-        /// The transport's reason.
         source: tonic::transport::Error,
     },
-    /// A daemon on another machine could not be reached, or one side does not accept the other's certificate.
+    /// A remote daemon is unreachable, or one side rejected the other's certificate.
     #[error("cannot use the daemon at {address}: {reason}")]
     Remote {
-        /// Its name.
+        /// The daemon's hostname or address.
         address: String,
-        /// What is wrong.
         reason: String,
     },
-    /// A certificate or key that is of no use.
+    /// A certificate or key is invalid.
     #[error("the {what} is of no use: {reason}")]
     Identity {
-        /// `CA`, `certificate` or `key`.
+        /// The invalid item: `CA`, `certificate` or `key`.
         what: &'static str,
-        /// What is wrong with it.
         reason: String,
     },
-    /// The socket is open, but no HTTP/2 connection came about.
+    /// The socket accepted the connection, but the HTTP/2 handshake failed.
     #[error("cannot speak with the daemon at {}: {}; is it a daemon of Orca?", path.display(), root_cause(source))]
-    Transport {
-        /// The socket.
-        path: PathBuf,
-        /// The transport's reason.
-        source: tonic::transport::Error,
-    },
-    /// The connection broke while a call was under way.
+    Transport { path: PathBuf, source: tonic::transport::Error },
+    /// The connection broke during a call.
     #[error("lost the connection to the daemon: {reason}; if it has ended, start it with `orca daemon` and try again")]
     Lost {
-        /// The transport's innermost reason.
+        /// The root cause of the transport error.
         reason: String,
     },
-    /// The daemon refuses the call or fails; its words.
+    /// The daemon returned an error status.
     #[error("{message}")]
     Daemon {
-        /// The kind of failure.
         code: Code,
-        /// What the daemon says, for the person who must act.
+        /// The daemon's error message for the user.
         message: String,
     },
 }
 
 impl Error {
-    /// A field that holds what its type does not have; long values are cut.
+    /// Creates an [`Error::Invalid`], truncating a long value.
     pub(crate) fn invalid(field: &'static str, value: impl ToString) -> Self {
         Self::Invalid { field, value: shorten(&value.to_string()) }
     }
 }
 
-/// The first hundred characters: messages come from outside and may be of any length.
+/// Truncates `value` to 100 characters, because untrusted input can have any length.
 pub(crate) fn shorten(value: &str) -> String {
     value.chars().take(100).collect()
 }
 
 impl From<Error> for Status {
-    /// What a server answers when a request does not convert, or when a call of its own has failed.
+    /// Converts the error to the status that a server returns for an invalid request or a failed upstream call.
     fn from(error: Error) -> Self {
         let code = match &error {
             Error::Missing(_) | Error::Invalid { .. } | Error::Repeated { .. } | Error::Address { .. } => {
@@ -146,7 +122,8 @@ impl From<Error> for Status {
 }
 
 impl From<Status> for Error {
-    /// A failed call: the server's words, or a broken connection, which is a status that this side has made from an error.
+    /// Converts the status of a failed call. A status with a source error was created locally, and means that the
+    /// connection broke.
     fn from(status: Status) -> Self {
         if let Some(source) = std::error::Error::source(&status) {
             return Self::Lost { reason: root_cause(source) };
@@ -159,7 +136,7 @@ impl From<Status> for Error {
     }
 }
 
-/// The innermost reason: those around it say no more than "transport error".
+/// Returns the innermost cause of `error`. The outer errors only say "transport error".
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

@@ -1,7 +1,7 @@
-//! Who a node is: the names in its certificate, its key, the digest of its CA.
+//! Node identity: the names in a node's certificate, its key pair, and the digest of its CA.
 //!
-//! A certificate is for `NODE.ROLE.CLUSTER.orca`, and a manager's for `manager.orca` too: that is whom nodes look for, whatever
-//! address answers.
+//! A node certificate is issued for `NODE.ROLE.CLUSTER.orca`. A manager's certificate also includes `manager.orca`,
+//! which nodes verify regardless of the address they connect to.
 
 mod der;
 
@@ -19,31 +19,29 @@ use webpki::EndEntityCert;
 
 use crate::Error;
 
-/// The name that every manager's certificate has.
+/// The DNS name that every manager's certificate contains.
 pub const MANAGER_NAME: &str = "manager.orca";
 const SUFFIX: &str = "orca";
 
-/// The names that a node's certificate is for.
+/// Returns the DNS names for a node's certificate.
 pub fn names(node: NodeId, role: NodeRole, cluster: ClusterId) -> Vec<String> {
     let own = format!("{node}.{role}.{cluster}.{SUFFIX}");
     let manager = (role == NodeRole::Manager).then(|| MANAGER_NAME.to_owned());
     std::iter::once(own).chain(manager).collect()
 }
 
-/// Who shows a certificate.
+/// The identity of a node, as stated in its certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// The node.
     pub node: NodeId,
-    /// What it was when the certificate was issued.
+    /// The node's role when the certificate was issued.
     pub role: NodeRole,
-    /// Its cluster.
     pub cluster: ClusterId,
-    /// Its public key (SubjectPublicKeyInfo), which it has proved to have.
+    /// The node's public key (`SubjectPublicKeyInfo`). The node has proved that it holds the private key.
     pub key: Vec<u8>,
 }
 
-/// The node that a certificate names; `None` for one that names none.
+/// Extracts the node identity from a certificate. Returns `None` if it is not a node certificate.
 pub fn peer(certificate: &CertificateDer<'_>) -> Option<Peer> {
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let key = certificate.subject_public_key_info().as_ref().to_vec();
@@ -59,9 +57,9 @@ pub fn peer(certificate: &CertificateDer<'_>) -> Option<Peer> {
     })
 }
 
-/// The common name of whom a certificate is of.
+/// Returns the common name (CN) of the certificate's subject.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    // An attribute of the subject is OID 2.5.4.3 and then a string: its kind, its length, its bytes (X.690).
+    // The attribute is OID 2.5.4.3 followed by a string, encoded as tag, length and bytes (X.690).
     const COMMON_NAME: &[u8] = &[6, 3, 0x55, 4, 3];
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let subject = certificate.subject();
@@ -71,7 +69,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(name.to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Where it stands in what a certificate says, behind its version and its number (RFC 5280, 4.1).
+/// Indexes of the `TBSCertificate` fields that follow the version and the serial number (RFC 5280, 4.1).
 const ALGORITHM: usize = 2;
 const ISSUER: usize = 3;
 const VALIDITY: usize = 4;
@@ -80,18 +78,18 @@ const SUBJECT: usize = 5;
 fn said<'a>(certificate: &'a CertificateDer<'_>) -> Option<Vec<&'a [u8]>> {
     let (_, content, _) = der::split(certificate)?;
     let (_, said, _) = der::split(content)?;
-    // One of version 1 says neither its version nor what it may be used for.
+    // Reject version 1 certificates, which have no version field and no key usage extensions.
     der::values(said).filter(|said| said.len() > SUBJECT + 2)
 }
 
-/// When a certificate ends, if it says so as RFC 5280 has it.
+/// Returns the certificate's expiry time, or `None` if it is not encoded as RFC 5280 requires.
 pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     let said = said(certificate)?;
     let (_, validity, _) = der::split(said.get(VALIDITY)?)?;
     let times = der::values(validity)?;
     let (_, end, _) = der::split(times.get(1)?)?;
     let text = std::str::from_utf8(end).ok()?.strip_suffix('Z')?;
-    // With two digits a year is one from 1950 to 2049 (4.1.2.5.1).
+    // A two-digit year is in the range 1950 to 2049 (4.1.2.5.1).
     let century = if text.len() > 12 {
         ""
     } else if text < "50" {
@@ -108,17 +106,17 @@ pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
 /// A node's key pair.
 #[derive(Clone)]
 pub struct NodeKey {
-    /// The private key, PEM (PKCS #8).
+    /// The private key (PKCS #8, PEM).
     pub pem: String,
-    /// The public one: a point on P-256, uncompressed.
+    /// The public key, as an uncompressed P-256 point.
     pub public: Vec<u8>,
 }
 
 impl NodeKey {
-    /// A new one.
+    /// Generates a new P-256 key pair.
     ///
     /// # Errors
-    /// [`Error::Identity`] if the kernel gives no random numbers.
+    /// Returns [`Error::Identity`] if the kernel provides no random bytes.
     pub fn generate() -> Result<Self, Error> {
         let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let random = SystemRandom::new();
@@ -127,31 +125,33 @@ impl NodeKey {
         Self::from_pkcs8(document.as_ref())
     }
 
-    /// Reads what [`generate`](Self::generate) has made.
+    /// Parses a key created by [`generate`](Self::generate).
     ///
     /// # Errors
-    /// [`Error::Identity`] if it is none.
+    /// Returns [`Error::Identity`] if `text` is not a P-256 private key in PEM.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes());
         let key = key.map_err(|_| Error::Identity { what: "key", reason: "it holds no private key in PEM".into() })?;
         Self::from_pkcs8(key.secret_pkcs8_der())
     }
 
-    /// What asks an external CA for a certificate of this key (PKCS #10, PEM). Whose it is to be is said beside it.
+    /// Creates a certificate signing request for an external CA (PKCS #10, PEM). The subject is empty and must be sent
+    /// separately.
     ///
     /// # Errors
-    /// [`Error::Identity`] if nothing can be signed with it.
+    /// Returns [`Error::Identity`] if signing fails.
     pub fn request(&self) -> Result<String, Error> {
         let key = der::value(der::SEQUENCE, &[der::P256, &der::value(der::BITS, &[&[0], &self.public])]);
-        // Version 1, nobody's name, and no attributes (RFC 2986, 4.1).
+        // Version 1, an empty subject and no attributes (RFC 2986, 4.1).
         let said = der::value(der::SEQUENCE, &[&[2, 1, 0], &[der::SEQUENCE, 0], &key, &[0xa0, 0]]);
         Ok(pem("CERTIFICATE REQUEST", &self.signed(&said)?))
     }
 
-    /// The certificate of another CA, signed by the CA `own` whose key this is: who trusts that one trusts the other one by it. All are PEM.
+    /// Cross-signs the CA certificate `other` with this key, which must belong to the CA certificate `own`. Peers that
+    /// trust `own` can then verify certificates issued by `other`. All certificates are PEM.
     ///
     /// # Errors
-    /// [`Error::Identity`] if one of them is no certificate of a CA.
+    /// Returns [`Error::Identity`] if either argument is not a CA certificate.
     pub fn vouch(&self, own: &str, other: &str) -> Result<String, Error> {
         let (own, other) = (certificate(own)?, certificate(other)?);
         let no_ca = || Error::Identity { what: "CA", reason: "its certificate is not one that a CA has".into() };
@@ -161,7 +161,7 @@ impl NodeKey {
         Ok(pem("CERTIFICATE", &self.signed(&der::value(der::SEQUENCE, &said))?))
     }
 
-    /// Something said with its signature, as certificates and requests have it.
+    /// Signs DER data and returns it together with the signature, in the layout that certificates and CSRs share.
     fn signed(&self, said: &[u8]) -> Result<Vec<u8>, Error> {
         let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(self.pem.as_bytes());
@@ -179,7 +179,7 @@ impl NodeKey {
     }
 }
 
-/// Whether a request for a certificate ([`NodeKey::request`]) is signed with the private key to this public one.
+/// Returns whether a CSR ([`NodeKey::request`]) is signed by the private key that matches `public`.
 pub fn is_signed_by(request: &str, public: &[u8]) -> bool {
     let parts = |request: &[u8]| {
         let (_, content, _) = der::split(request)?;
@@ -198,7 +198,7 @@ fn pair(document: &[u8]) -> Result<EcdsaKeyPair, Error> {
     pair.map_err(|error| Error::Identity { what: "key", reason: error.to_string() })
 }
 
-/// RFC 7468.
+/// Encodes DER data as PEM (RFC 7468).
 fn pem(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let lines: Vec<&str> =
@@ -206,40 +206,40 @@ fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
-/// A certificate as one word.
+/// Encodes a certificate as a single line of base64.
 pub fn to_text(certificate: &CertificateDer<'_>) -> String {
     STANDARD.encode(certificate)
 }
 
-/// What [`to_text`] has written.
+/// Decodes a certificate encoded by [`to_text`].
 pub fn from_text(text: &str) -> Option<CertificateDer<'static>> {
     STANDARD.decode(text).ok().map(CertificateDer::from)
 }
 
-/// SHA-256 of a certificate.
+/// Returns the SHA-256 digest of a certificate.
 pub fn digest_of(certificate: &CertificateDer<'_>) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(digest(&SHA256, certificate).as_ref()).for_each(|(byte, from)| *byte = *from);
     bytes
 }
 
-/// SHA-256 of a certificate in PEM, as join tokens have it.
+/// Returns the SHA-256 digest of a PEM certificate, as used in join tokens.
 ///
 /// # Errors
-/// [`Error::Identity`] for a text that holds none.
+/// Returns [`Error::Identity`] if `text` contains no certificate.
 pub fn digest_of_pem(text: &str) -> Result<[u8; 32], Error> {
     certificate(text).map(|certificate| digest_of(&certificate))
 }
 
-/// A certificate in PEM.
+/// Encodes a certificate as PEM.
 pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
     pem("CERTIFICATE", certificate)
 }
 
-/// The first certificate of a text in PEM.
+/// Parses the first certificate in PEM text.
 ///
 /// # Errors
-/// [`Error::Identity`] for a text that holds none.
+/// Returns [`Error::Identity`] if `text` contains no certificate.
 pub fn certificate(text: &str) -> Result<CertificateDer<'static>, Error> {
     let certificate = CertificateDer::from_pem_slice(text.as_bytes());
     certificate.map_err(|_| Error::Identity { what: "CA", reason: "it holds no certificate in PEM".into() })

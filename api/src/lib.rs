@@ -1,12 +1,15 @@
-//! The words between Orca's processes: protobuf, and its conversion from and to the model.
+//! The protocols between Orca's processes: protobuf messages, their conversion to and from the model, and transports.
 //!
-//! - [`wire`]: generated from `proto/`; stays at the wire, in the Raft log and in the agent's db
-//! - [`convert`]: model to wire and back, exhaustively, so that a forgotten field does not compile
-//! - [`client`]: connections to a daemon · [`remote`], [`tls`]: to one on another machine, with certificates
-//! - [`carried`]: to a node that nobody can connect to, within a stream that it has opened
-//! - [`levels`]: what managers of which release know of the log · [`protocol`]: what releases speak with each other
-//! - [`identity`]: who a node is, by its certificate · [`listener`]: who comes, by theirs
-//! - [`sealed`]: records that managers and agents encrypt on their disks
+//! - [`wire`]: code generated from `proto/`, used only on the wire, in the Raft log and in the agent's database
+//! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
+//! - [`client`]: connections to a daemon
+//! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
+//! - [`carried`]: reverse tunnels to nodes that accept no inbound connections
+//! - [`levels`]: feature levels, which record the log fields that each release supports
+//! - [`protocol`]: protocol version negotiation
+//! - [`identity`]: node identities and certificates
+//! - [`listener`]: TCP listeners with admission control and client authentication
+//! - [`sealed`]: encryption of the records that managers and agents store on disk
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -24,8 +27,8 @@ pub mod tls;
 
 pub use error::Error;
 
-/// Generated code, a module a package.
-#[allow(missing_docs, clippy::all)]
+/// Generated code, with one module per protobuf package.
+#[allow(clippy::all)]
 pub mod wire {
     pub mod agent {
         pub mod v1 {

@@ -1,9 +1,10 @@
-//! Which version of a protocol two releases speak with each other. Pure.
+//! Protocol version negotiation between releases. Pure.
 //!
-//! A release that changes what messages mean speaks the version before as well, until no cluster has a release left that speaks nothing
-//! else. Each side says the lowest version that it speaks where releases always had their only one, and the highest beside it.
+//! A release that changes the meaning of messages also supports the previous version, until no cluster has a release
+//! that needs it. Each side sends its lowest version in the field where older releases sent their only version, and its
+//! highest version in a separate field.
 
-/// Between an agent and the managers.
+/// The supported versions of the session protocol between an agent and the managers.
 pub const SESSION: Versions = Versions { lowest: 1, highest: 1 };
 
 /// The largest message that managers accept from an agent, in bytes.
@@ -11,30 +12,29 @@ pub const SESSION: Versions = Versions { lowest: 1, highest: 1 };
 /// Far below the limit for commands, because a message can take a hundred times its size in memory once it is decoded.
 pub const AGENT_MESSAGE_MAX: usize = 2 << 20;
 
-/// The versions that one side speaks.
+/// The inclusive range of protocol versions that one side supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
-    /// The oldest of them.
     pub lowest: u32,
-    /// The newest of them.
     pub highest: u32,
 }
 
 impl Versions {
-    /// As the other side says them: one that says no highest (0) speaks one version.
+    /// Creates the range that a peer advertised. A `highest` of 0 means that the peer supports only `lowest`.
     pub fn told(lowest: u32, highest: u32) -> Self {
         Self { lowest, highest: highest.max(lowest) }
     }
 
-    /// Whether this is one of them.
+    /// Returns whether `version` is in the range.
     pub fn has(self, version: u32) -> bool {
         (self.lowest..=self.highest).contains(&version)
     }
 
-    /// The version for `other` and this side: the newest that both speak.
+    /// Returns the newest version that both sides support. `own` and `name` describe the two sides in the error
+    /// message.
     ///
     /// # Errors
-    /// Who speaks what, and which of the two to upgrade, if there is none.
+    /// If there is no common version, returns a message that lists both ranges and names the side to upgrade.
     pub fn agree(self, own: &str, (name, other): (&str, Self)) -> Result<u32, String> {
         let version = self.highest.min(other.highest);
         if self.has(version) && other.has(version) {
@@ -61,7 +61,7 @@ mod tests {
         let agree = |own: (u32, u32), other: (u32, u32)| {
             Versions::told(own.0, own.1).agree("this manager", ("the agent", Versions::told(other.0, other.1)))
         };
-        // Releases of before say no highest.
+        // Older releases send no highest version.
         for (own, other, version) in
             [((1, 1), (1, 0), 1), ((1, 2), (1, 0), 1), ((1, 2), (1, 5), 2), ((2, 3), (1, 2), 2)]
         {

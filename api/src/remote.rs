@@ -23,31 +23,32 @@ use crate::tls::{Identity, PROTOCOL, explain};
 
 pub use rustls::ClientConfig;
 
-/// How long a connection and its handshake may take.
+/// The timeout for connecting and completing the TLS handshake.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The same between managers.
+/// The connect and keepalive timeout between managers.
 const MANAGER_PATIENCE: Duration = Duration::from_secs(2);
-/// How long the next address waits for the one before.
+/// The delay between connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(250);
 /// How often a handshake is retried when the server closes the connection, as it does to shed load (ADR 48).
 const HANDSHAKE_RETRIES: u32 = 30;
 /// The pause before each such retry.
 const HANDSHAKE_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// A connection that says nothing for so long is asked whether it lives.
+/// The idle time after which an HTTP/2 keepalive ping is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Connects to the daemon that `name` is in the certificate of, at the first of `addresses` that answers.
+/// Connects to the first of `addresses` that responds, and verifies that the daemon's certificate is valid for `name`.
 ///
 /// # Errors
-/// [`Error::Remote`] with what is wrong: nobody listens, or whose certificate is not accepted and why.
+/// Returns [`Error::Remote`] if no daemon is listening or either side's certificate is rejected.
 pub async fn connect(name: &str, addresses: Vec<SocketAddr>, identity: &Identity) -> Result<Channel, Error> {
     connect_as(name, name, addresses, Arc::new(identity.client()?), PATIENCE).await
 }
 
-/// Connects to a manager of the cluster whose CA the configuration trusts, whatever address it has.
+/// Connects to a manager at `address`. Its certificate must come from the CA that `config` trusts, but need not name
+/// the address.
 ///
 /// # Errors
-/// [`Error::Remote`].
+/// Returns [`Error::Remote`] if the connection or the handshake fails.
 pub async fn connect_manager(
     address: SocketAddr,
     config: Arc<ClientConfig>,
@@ -56,8 +57,8 @@ pub async fn connect_manager(
     connect_as(&address.to_string(), MANAGER_NAME, vec![address], config, patience).await
 }
 
-/// A connection to the manager at an address that is made when it is first used, and made anew whenever it has broken, each time with
-/// the configuration of then.
+/// Returns a channel to the manager at `address` that connects on first use and reconnects after failures, each time
+/// with the latest `config`.
 pub fn lazy_manager(address: SocketAddr, config: watch::Receiver<Option<Arc<ClientConfig>>>) -> Channel {
     let connector = tower::service_fn(move |_: Uri| {
         let config = config.borrow().clone();
@@ -86,7 +87,7 @@ async fn connect_as(
 ) -> Result<Channel, Error> {
     let failed = |reason: String| Error::Remote { address: shown.to_owned(), reason };
     let server = ServerName::try_from(name.to_owned()).map_err(|_| failed("that is no name of a host".into()))?;
-    // Made here, so that its error can say what is the matter; it is then handed to the channel.
+    // Make the first connection here to get a specific error, then pass it to the channel.
     let first = dial(&addresses, &config, &server, patience).await.map_err(|error| failed(explain(&error)))?;
     let mut first = Some(first);
     let connector = tower::service_fn(move |_: Uri| {
@@ -109,8 +110,8 @@ async fn connect_as(
     target.connect_with_connector(connector).await.map_err(|source| failed(crate::error::root_cause(&source)))
 }
 
-/// Tries the addresses, each a moment after the one before, and takes the first that answers (RFC 8305): one that leads nowhere
-/// leaves time to the others.
+/// Connects to the addresses with staggered starts and returns the first connection that succeeds (Happy Eyeballs, RFC
+/// 8305). An unreachable address does not block the others.
 async fn reach(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut tries = tokio::task::JoinSet::new();
     for (address, turn) in addresses.iter().copied().zip(0..) {
@@ -139,13 +140,13 @@ async fn dial(
         let stream = reach(addresses).await?;
         stream.set_nodelay(true)?;
         let mut stream = TlsConnector::from(config.clone()).connect(server.clone(), stream).await?;
-        // Whoever does not know the protocol would wait for us, as we for it.
+        // A server that does not speak HTTP/2 would wait for a request while this client waits for its first byte.
         if stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             let reason = "what answers is no daemon of Orca: start one there with `orca daemon -H tcp://… --tlsverify`";
             return Err(io::Error::other(reason));
         }
-        // With TLS 1.3 the daemon looks at the client's certificate after the client is done: the first byte of its HTTP/2
-        // settings, which it sends unasked, is the sign that it is content.
+        // In TLS 1.3, the daemon verifies the client certificate after the client has finished the handshake. The first
+        // byte of the daemon's unsolicited HTTP/2 SETTINGS frame shows that it accepted the certificate.
         let first = stream.read_u8().await?;
         Ok(Begun { first: Some(first), stream })
     });
@@ -156,8 +157,8 @@ async fn dial(
     tokio::time::timeout(patience, dialled).await.unwrap_or_else(late)
 }
 
-/// Runs `attempt` again while the server closes the connection without a TLS alert. During a flood each attempt has only
-/// some chance, so it must not wait for the caller's backoff.
+/// Runs `attempt` again while the server closes the connection without a TLS alert. During a flood each attempt has
+/// only some chance, so it must not wait for the caller's backoff.
 async fn retry_evicted<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F) -> io::Result<T> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     for _ in 0..HANDSHAKE_RETRIES {
@@ -170,7 +171,7 @@ async fn retry_evicted<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() 
     attempt().await
 }
 
-/// A connection whose first byte has been read.
+/// A TLS stream whose first byte was already read and is replayed on the next read.
 struct Begun {
     first: Option<u8>,
     stream: TlsStream<TcpStream>,
@@ -223,7 +224,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_that_leads_nowhere_holds_up_nobody() {
-        // Whose queue is full answers nobody: connections beyond it wait.
+        // A listener with a full accept queue does not respond, so further connections hang.
         let full = tokio::net::TcpSocket::new_v4().unwrap();
         full.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let full = full.listen(1).unwrap();

@@ -1,64 +1,66 @@
-//! Records that are encrypted on disk: `version: 1 byte | nonce: 12 bytes | AES-256-GCM ciphertext and 16-byte tag`. A record opens only
-//! in the place that it was sealed for, so that none can be moved or exchanged.
+//! Encryption of records on disk. The format is `version: 1 byte | nonce: 12 bytes | AES-256-GCM ciphertext and 16-byte
+//! tag`. A record's location is its associated data, so records cannot be moved or swapped.
 //!
-//! Nonces are random: NIST SP 800-38D §8.3 allows 2^32 records a key, about four years at thirty records a second.
+//! Nonces are random. NIST SP 800-38D §8.3 allows 2^32 records per key, which is about four years at 30 records per
+//! second.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// Version of the format that this release writes.
+/// The format version that this release writes.
 pub const VERSION: u8 = 1;
 /// Length of a key in bytes.
 pub const KEY_LEN: usize = 32;
 
-/// Why a record can't be sealed or opened.
+/// The error returned when a record cannot be encrypted or decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    /// It ends too early.
+    /// The record is truncated.
     #[error("it is cut short")]
     Truncated,
-    /// Written by another release.
+    /// The record has an unsupported format version.
     #[error("its format is version {0}, and this release knows only {VERSION}")]
     Version(u8),
-    /// It does not open with this key in this place.
+    /// Authentication failed: the record is corrupted, or the key or associated data is wrong.
     #[error("it is damaged, or of another key")]
     Sealed,
-    /// The key itself can't be used.
+    /// The key is invalid.
     #[error("its key is not usable for AES-256-GCM")]
     Key,
-    /// The kernel gave no random numbers.
+    /// The kernel provided no random bytes.
     #[error("the kernel gives no random numbers (getrandom(2) failed)")]
     Random,
 }
 
-/// Seals and opens records with one key.
+/// Encrypts and decrypts records with one AES-256-GCM key.
 pub struct Sealer {
     key: LessSafeKey,
     random: SystemRandom,
 }
 
 impl Sealer {
-    /// A sealer with this key.
+    /// Creates a cipher with the given key.
     ///
     /// # Errors
-    /// [`Flaw::Key`].
+    /// Returns [`Flaw::Key`] if the key is invalid.
     pub fn new(secret: &[u8; KEY_LEN]) -> Result<Self, Flaw> {
         let key = UnboundKey::new(&AES_256_GCM, secret).map_err(|_| Flaw::Key)?;
         Ok(Self { key: LessSafeKey::new(key), random: SystemRandom::new() })
     }
 
-    /// Encrypts `plain` for `place`.
+    /// Encrypts `plain` with a random nonce. `aad` is the associated data, which identifies the record's location.
     ///
     /// # Errors
-    /// [`Flaw::Random`], [`Flaw::Key`] for more than the cipher takes.
+    /// Returns [`Flaw::Random`] if no nonce can be generated, and [`Flaw::Key`] if the input exceeds the cipher's
+    /// limit.
     pub fn seal(&self, place: &[u8], plain: &[u8]) -> Result<Vec<u8>, Flaw> {
         self.seal_with(self.random_bytes()?, place, plain)
     }
 
-    /// The same with a nonce that must never have been used with this key: for golden files.
+    /// Encrypts with an explicit nonce, for golden files. The nonce must never have been used with this key.
     ///
     /// # Errors
-    /// As [`seal`](Self::seal).
+    /// The same as for [`seal`](Self::seal).
     pub fn seal_with(&self, nonce: [u8; NONCE_LEN], place: &[u8], plain: &[u8]) -> Result<Vec<u8>, Flaw> {
         let start = 1 + NONCE_LEN;
         let mut record = Vec::with_capacity(start + plain.len() + AES_256_GCM.tag_len());
@@ -71,10 +73,10 @@ impl Sealer {
         Ok(record)
     }
 
-    /// Decrypts a record that stands in `place`.
+    /// Decrypts a record. `aad` must equal the associated data used to encrypt it.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns an error if the record is truncated, has an unsupported version or fails authentication.
     pub fn open(&self, place: &[u8], record: &[u8]) -> Result<Vec<u8>, Flaw> {
         let (&version, rest) = record.split_first().ok_or(Flaw::Truncated)?;
         if version != VERSION {
@@ -88,10 +90,7 @@ impl Sealer {
         Ok(plain)
     }
 
-    /// So many random bytes.
-    ///
-    /// # Errors
-    /// [`Flaw::Random`].
+    /// Returns `N` cryptographically secure random bytes.
     pub fn random_bytes<const N: usize>(&self) -> Result<[u8; N], Flaw> {
         let mut bytes = [0; N];
         self.random.fill(&mut bytes).map_err(|_| Flaw::Random)?;

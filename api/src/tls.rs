@@ -1,5 +1,5 @@
-//! Mutual TLS between a command and a daemon on another machine. Both sides show a certificate of one CA: who has one is
-//! root on the daemon's machine.
+//! Mutual TLS between the CLI and a remote daemon. Both sides present a certificate from the same CA. Such a
+//! certificate grants root on the daemon's machine.
 
 mod of_node;
 
@@ -20,17 +20,17 @@ pub use rustls::pki_types::CertificateDer;
 
 use crate::Error;
 
-/// HTTP/2, which gRPC is on.
+/// The ALPN identifier of HTTP/2, which gRPC uses.
 pub(crate) const PROTOCOL: &[u8] = b"h2";
 
-/// Certificates and a key, as PEM.
+/// A TLS identity: the trusted CAs, a certificate chain and its private key, all in PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Whom to trust.
+    /// The trusted CA certificates.
     pub ca: String,
-    /// The own certificate, and those between it and the CA.
+    /// The certificate, followed by any intermediate certificates.
     pub cert: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: String,
 }
 
@@ -40,19 +40,17 @@ impl std::fmt::Debug for Identity {
     }
 }
 
-/// Who is listened to.
+/// Whether a server requires client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clients {
-    /// Nobody without a certificate of the CA.
+    /// Clients must present a certificate issued by the CA.
     OfTheCa,
-    /// Those who have none yet too; a certificate that is shown must be of the CA.
+    /// Clients may connect without a certificate. A certificate that is presented must be issued by the CA.
     All,
 }
 
-/// How a node speaks to a cluster that it knows by nothing but the digest of its CA: without a certificate, and only to a manager.
-///
-/// # Errors
-/// [`Error::Identity`].
+/// Returns the client configuration for a node that knows only the digest of the cluster's CA. It presents no
+/// certificate and is only used to connect to a manager.
 pub fn stranger(digest: [u8; 32]) -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
@@ -63,10 +61,10 @@ pub fn stranger(digest: [u8; 32]) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// How somebody without a certificate speaks to a server that has one of this CA (PEM).
+/// Returns a client configuration that trusts `ca` (PEM) and presents no certificate.
 ///
 /// # Errors
-/// [`Error::Identity`].
+/// Returns [`Error::Identity`] if `ca` is invalid.
 pub fn nobody(ca: &str) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
@@ -75,7 +73,7 @@ pub fn nobody(ca: &str) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// Trusts the CA of this digest, which the other side has to send along.
+/// A verifier that trusts the CA with a pinned digest. The server must include that CA in its certificate chain.
 #[derive(Debug)]
 struct ByDigest {
     digest: [u8; 32],
@@ -162,20 +160,21 @@ impl Identity {
         Ok((certificates("certificate", &self.cert)?, key))
     }
 
-    /// The names that the own certificate is for.
+    /// Returns the DNS names in this identity's certificate.
     pub fn names(&self) -> Vec<String> {
         crate::identity::certificate(&self.cert).map_or_else(|_| Vec::new(), |own| names_of(&own))
     }
 
-    /// Whether others who trust the same CA accept the own certificate, by the clock of this machine.
+    /// Returns whether the certificate is currently valid for peers that trust the same CA, according to the local
+    /// clock.
     pub fn is_accepted(&self) -> bool {
         self.names().first().is_some_and(|name| certifies(&self.ca, &self.cert, name).is_ok())
     }
 
-    /// How a command speaks.
+    /// Returns the TLS configuration for a client with this identity.
     ///
     /// # Errors
-    /// [`Error::Identity`].
+    /// Returns [`Error::Identity`] if the CA, certificate or key is invalid.
     pub fn client(&self) -> Result<ClientConfig, Error> {
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
@@ -186,10 +185,10 @@ impl Identity {
         Ok(config)
     }
 
-    /// How a daemon listens.
+    /// Returns the TLS configuration for a server with this identity.
     ///
     /// # Errors
-    /// [`Error::Identity`].
+    /// Returns [`Error::Identity`] if the CA, certificate or key is invalid.
     pub fn server(&self, clients: Clients) -> Result<ServerConfig, Error> {
         let provider = Arc::new(ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), Arc::clone(&provider));
@@ -205,16 +204,16 @@ impl Identity {
     }
 }
 
-/// The names that a certificate is for.
+/// Returns the DNS names in a certificate.
 pub fn names_of(certificate: &CertificateDer<'_>) -> Vec<String> {
     let certificate = webpki::EndEntityCert::try_from(certificate);
     certificate.map_or_else(|_| Vec::new(), |own| own.valid_dns_names().map(str::to_owned).collect())
 }
 
-/// Checks that a chain makes its owner a server and a client of this name for who trusts these CAs (PEM).
+/// Verifies `chain` against the CAs in `ca` (both PEM), as a client certificate and as a server certificate for `name`.
 ///
 /// # Errors
-/// [`Error::Identity`] with what is wrong with it.
+/// Returns [`Error::Identity`] with the reason if verification fails.
 pub fn certifies(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     let chain = certificates("certificate", chain)?;
     let (first, rest) = chain.split_first().ok_or_else(|| broken("certificate")("there is none".into()))?;
@@ -229,7 +228,7 @@ pub fn certifies(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     servers.verify_server_cert(first, rest, &name, &[], now).map(drop).map_err(refused)
 }
 
-/// What a failed handshake means to the person at the client.
+/// Translates a TLS handshake error into a message for the user of the client.
 pub(crate) fn explain(error: &io::Error) -> String {
     let Some(error) = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {

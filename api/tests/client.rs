@@ -1,4 +1,4 @@
-//! Connections over a real socket.
+//! Client connections over a real Unix socket.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Sends one message of so many bytes, or fails when there are none.
+/// A dispatcher that sends one message with this many payload bytes, or returns an error if the count is 0.
 struct Sender(usize);
 
 #[tonic::async_trait]
@@ -102,7 +102,7 @@ async fn a_channel_finds_a_daemon_that_has_come_back() {
     let (_dir, path) = socket();
     let listener = UnixListener::bind(&path).unwrap();
     let channel = client::connect_unix(&path).await.unwrap();
-    // The daemon ends before it has answered.
+    // Simulate a daemon that exits before responding.
     drop(listener.accept().await.unwrap());
     drop(listener);
     let error = session(&channel).await.unwrap_err();

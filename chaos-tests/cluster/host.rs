@@ -1,4 +1,4 @@
-//! One host: namespaces, a daemon in them, and a cable.
+//! A simulated host: a set of namespaces, a daemon running in them, and a veth link to the switch.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 
 use super::PATIENCE;
 
-/// The switch's end of a host's cable.
+/// Returns the name of the switch's end of a host's veth pair.
 pub fn cable(number: usize) -> String {
     format!("port{number}")
 }
 
-/// Namespaces that live as long as their first process, which does nothing but reap.
+/// A set of namespaces, kept alive by an init process that only reaps children.
 pub struct Namespaces {
     unshare: Child,
     init: u32,
 }
 
 impl Namespaces {
-    /// Of a machine of this name, with the mounts of `others` or of this one.
+    /// Creates namespaces with the hostname `name`. The mount namespace is copied from `others`, or from this process.
     pub fn new(name: &str, others: Option<&Self>) -> Self {
         let script = "hostname \"$0\"; mount --make-rprivate /; while :; do sleep 600 & wait; done";
         let init = others.map_or_else(std::process::id, |others| others.init);
@@ -29,7 +29,7 @@ impl Namespaces {
             .args(["--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc", "--"])
             .args(["sh", "-c", script, name])
             .stdin(Stdio::null())
-            // What a terminal sends to who started it is not for hosts.
+            // Use a new process group, so that terminal signals such as Ctrl-C do not reach the hosts.
             .process_group(0)
             .spawn()
             .unwrap();
@@ -37,7 +37,7 @@ impl Namespaces {
         let begin = Instant::now();
         let init = loop {
             let text = std::fs::read_to_string(&children).unwrap_or_default();
-            // Only once it has a name of its own are all its namespaces there.
+            // All namespaces are ready once the hostname has been set.
             if let Some(init) = text.split_whitespace().next().and_then(|pid| pid.parse().ok())
                 && Command::new("nsenter")
                     .args(["-t", &format!("{init}"), "--uts", "hostname"])
@@ -54,7 +54,7 @@ impl Namespaces {
         namespaces
     }
 
-    /// A command inside.
+    /// Returns a command that runs inside the namespaces.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["-t", &self.init.to_string(), "--net", "--mount", "--pid", "--uts", "--ipc", "--", program]);
@@ -62,19 +62,19 @@ impl Namespaces {
         command
     }
 
-    /// A command that is inside only as far as the network goes, and knows this machine's processes.
+    /// Returns a command that enters only the network namespace, so that it sees this machine's PIDs.
     fn on_its_network(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["-t", &self.init.to_string(), "--net", "--", program]).stdin(Stdio::null());
         command
     }
 
-    /// The file that its network is known by.
+    /// Returns the path of the network namespace.
     pub fn network(&self) -> PathBuf {
         format!("/proc/{}/ns/net", self.init).into()
     }
 
-    /// Runs a program inside, which must succeed.
+    /// Runs a command inside the namespaces and returns its standard output. Panics if it fails.
     pub fn run(&self, args: &[&str]) -> String {
         let output = self.command(args[0]).args(&args[1..]).output().unwrap();
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -84,26 +84,26 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        // The first process of a process namespace takes all others with it.
+        // Killing PID 1 kills every process in the PID namespace.
         let _ = Command::new("kill").args(["-9", &self.init.to_string()]).status();
         let _ = self.unshare.kill();
         let _ = self.unshare.wait();
     }
 }
 
-/// One host.
+/// A simulated host that runs an Orca daemon.
 pub struct Host {
     dir: PathBuf,
-    /// Its `orca`: that of commands, and of its daemon from the next start on.
+    /// The `orca` binary for CLI commands, and for the daemon from its next start.
     pub program: PathBuf,
     number: usize,
-    /// Further arguments of its daemon, from the next start on.
+    /// Extra daemon arguments, used from the next start.
     pub args: Vec<String>,
     namespaces: Option<Namespaces>,
     daemon: Option<Child>,
 }
 
-/// What fills a disk, in a host's data directory.
+/// The name of the file in the data directory that is used to fill the disk.
 const BALLAST: &str = "ballast";
 
 impl Host {
@@ -112,22 +112,22 @@ impl Host {
         Self { dir: dir.into(), program: program.into(), number, args: Vec::new(), namespaces: None, daemon: None }
     }
 
-    /// Its address on the switch.
+    /// Returns the host's IP address on the switch.
     pub fn address(&self) -> String {
         format!("10.77.0.{}", self.number)
     }
 
-    /// Its host name.
+    /// Returns the hostname.
     pub fn name(&self) -> String {
         format!("host{}", self.number)
     }
 
-    /// Its network namespace.
+    /// Returns the path of the host's network namespace.
     pub fn network(&self) -> PathBuf {
         format!("/proc/{}/ns/net", self.namespaces.as_ref().map_or(0, |namespaces| namespaces.init)).into()
     }
 
-    /// Whether it runs.
+    /// Returns whether the host is powered on.
     pub fn has_power(&self) -> bool {
         self.namespaces.is_some()
     }
@@ -136,7 +136,7 @@ impl Host {
         let namespaces = Namespaces::new(&self.name(), Some(switch));
         let (port, init) = (cable(self.number), namespaces.init.to_string());
         let address = format!("{}/24", self.address());
-        // The port of a host that has lost its power goes a moment later.
+        // The veth of a powered-off host disappears asynchronously, so retry.
         let begin = Instant::now();
         loop {
             let words = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init];
@@ -149,7 +149,7 @@ impl Host {
         switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
         namespaces.run(&["ip", "addr", "add", &address, "dev", "eth0"]);
         namespaces.run(&["ip", "link", "set", "eth0", "up"]);
-        // A boot empties what need not survive one.
+        // The run directory does not survive a reboot.
         let _ = std::fs::remove_dir_all(self.run_dir());
         self.namespaces = Some(namespaces);
     }
@@ -165,7 +165,7 @@ impl Host {
         self.dir.join("run")
     }
 
-    /// The daemon's data directory.
+    /// Returns the daemon's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -174,12 +174,12 @@ impl Host {
         self.dir.join("daemon.log")
     }
 
-    /// All that its daemons have logged.
+    /// Returns the daemon's log, across all restarts.
     pub fn logged(&self) -> String {
         std::fs::read_to_string(self.log()).unwrap_or_default()
     }
 
-    /// Prints the end of the daemon's log.
+    /// Prints the last 40 lines of the daemon's log.
     pub fn tell(&self) {
         let text = self.logged();
         let lines: Vec<&str> = text.lines().collect();
@@ -198,7 +198,7 @@ impl Host {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
-            // People at the prompt have use for it; tests would wait for it, seconds a host.
+            // The demo image is useful at the interactive prompt, but it would cost tests several seconds per host.
             .env("ORCA_NO_DEMO_IMAGE", cfg!(test).to_string())
             .stdout(Stdio::null())
             .stderr(log)
@@ -229,9 +229,9 @@ impl Host {
         let _ = self.daemon.take().unwrap().wait();
     }
 
-    /// Sends a signal to its daemon.
+    /// Sends `signal` to the host's daemon.
     pub(super) fn send(&self, signal: &str) {
-        // The parent of the daemon is the one that has entered its namespaces.
+        // The spawned process is nsenter, and the daemon is its child.
         let parent = self.daemon.as_ref().unwrap().id();
         let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap();
         for pid in children.split_whitespace() {
@@ -239,7 +239,7 @@ impl Host {
         }
     }
 
-    /// Gives it a disk of this size (as mount(8) has it for a tmpfs) for its data, which outlives its power.
+    /// Mounts a tmpfs of `size` (in mount(8) syntax) on the data directory. Its contents survive a power loss.
     pub(super) fn give_disk(&self, switch: &Namespaces, size: &str) {
         let dir = self.data_dir();
         std::fs::create_dir_all(&dir).unwrap();
@@ -248,7 +248,7 @@ impl Host {
         assert!(done.success(), "{mount:?}");
     }
 
-    /// Fills its disk to the last byte.
+    /// Fills the host's data disk completely.
     pub fn fill_disk(&self) {
         let ballast = self.data_dir().join(BALLAST);
         let script =
@@ -257,23 +257,23 @@ impl Host {
         output.unwrap();
     }
 
-    /// Makes room again.
+    /// Frees the space taken by [`fill_disk`](Self::fill_disk).
     pub fn free_disk(&self) {
         self.run(&["rm", "-f", self.data_dir().join(BALLAST).to_str().unwrap()]);
     }
 
-    /// Runs a program on it, which must succeed.
+    /// Runs a command on the host and returns its standard output. Panics if it fails.
     pub fn run(&self, args: &[&str]) -> String {
         self.namespaces.as_ref().unwrap().run(args)
     }
 
-    /// Does something in this process as if it were on the host's network.
+    /// Runs `work` on a thread of this process that has joined the host's network namespace.
     pub fn on_its_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/proc/{}/ns/net", self.namespaces.as_ref().unwrap().init);
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| {
                 let network = File::open(path).unwrap();
-                // SAFETY: it changes this thread's network alone, and the descriptor is open.
+                // SAFETY: setns(2) changes only this thread's network namespace, and the descriptor is open.
                 let entered = unsafe { libc::setns(std::os::fd::AsRawFd::as_raw_fd(&network), libc::CLONE_NEWNET) };
                 assert_eq!(entered, 0, "{}", std::io::Error::last_os_error());
                 work()
@@ -282,37 +282,37 @@ impl Host {
         })
     }
 
-    /// Whether it has a daemon, which may stand still.
+    /// Returns whether the host's daemon has been started. It may be suspended.
     pub fn has_daemon(&self) -> bool {
         self.daemon.is_some()
     }
 
-    /// Its `orca`.
+    /// Returns the path of the host's `orca` binary.
     pub fn program(&self) -> &Path {
         &self.program
     }
 
-    /// A command on it; it has power.
+    /// Returns a command that runs on the host, which must be powered on.
     pub fn command(&self, program: &str) -> Command {
         self.namespaces.as_ref().unwrap().command(program)
     }
 
-    /// Where its daemon answers.
+    /// Returns the URL of the daemon's API socket.
     pub fn socket(&self) -> String {
         format!("unix://{}", self.run_dir().join("orca.sock").display())
     }
 
-    /// A program on it, to be started.
+    /// Returns a command that runs `program` on the host, without starting it.
     pub fn run_command(&self, program: &str) -> Command {
         self.namespaces.as_ref().unwrap().command(program)
     }
 
-    /// Runs `orca` against its daemon.
+    /// Runs `orca` against the host's daemon.
     pub fn orca(&self, args: &[&str]) -> Output {
         self.orca_command(args).output().unwrap()
     }
 
-    /// `orca` against its daemon, to be started.
+    /// Returns an `orca` command for the host's daemon, without starting it.
     pub fn orca_command(&self, args: &[&str]) -> Command {
         let files = self.dir.join("files");
         std::fs::create_dir_all(&files).unwrap();
@@ -321,14 +321,14 @@ impl Host {
         command
     }
 
-    /// Runs `orca` with something on its standard input.
+    /// Runs `orca` with `input` on its standard input.
     pub fn orca_with(&self, args: &[&str], input: &str) -> Output {
         let file = self.dir.join("input");
         std::fs::write(&file, input).unwrap();
         self.orca_command(args).stdin(File::open(file).unwrap()).output().unwrap()
     }
 
-    /// Runs `orca`, which must succeed; what it printed.
+    /// Runs `orca` and returns its standard output. Panics if it fails.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.orca(args);
         if !output.status.success() {
@@ -338,7 +338,7 @@ impl Host {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs `orca`, which must fail; what it says.
+    /// Runs `orca` and returns its standard error. Panics if it succeeds.
     pub fn fails(&self, args: &[&str]) -> String {
         let output = self.orca(args);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -1,44 +1,44 @@
-//! What can be wrong between hosts: cables, directions and speeds.
+//! Network faults between hosts: link failures, partitions and bandwidth limits.
 
 use super::{Cluster, host};
 
 impl Cluster {
-    /// Puts a machine that is no host of the cluster's on the switch, with these addresses.
+    /// Assigns IPv4 and IPv6 addresses to the switch, so that it can act as a machine outside the cluster.
     pub fn outside(&self, four: &str, six: &str) {
         self.switch.run(&["ip", "addr", "add", four, "dev", "switch"]);
         self.switch.run(&["ip", "addr", "add", six, "dev", "switch", "nodad"]);
     }
 
-    /// A program on that machine, to be started.
+    /// Returns a command that runs on the machine outside the cluster.
     pub fn outside_command(&self, program: &str) -> std::process::Command {
         self.switch.command(program)
     }
 
-    /// The network of that machine.
+    /// Returns the network namespace path of the machine outside the cluster.
     pub fn outside_network(&self) -> std::path::PathBuf {
         self.switch.network()
     }
 
-    /// Pulls a host's cable.
+    /// Takes a host's network link down.
     pub fn unplug(&self, number: usize) {
         self.switch.run(&["ip", "link", "set", &host::cable(number), "down"]);
     }
 
-    /// Puts it back.
+    /// Brings a host's network link back up.
     pub fn plug(&self, number: usize) {
         self.switch.run(&["ip", "link", "set", &host::cable(number), "up"]);
     }
 
-    /// Loses whatever one host sends to another, which goes on to be heard itself.
+    /// Drops all packets from host `from` to host `to`. The opposite direction is not affected.
     pub fn mute(&self, from: usize, to: usize) {
-        // What is there already stays.
+        // `add` keeps an existing table and chain.
         self.nft("add table bridge faults");
         self.nft("add chain bridge faults lost { type filter hook forward priority 0; }");
         let (from, to) = (host::cable(from), host::cable(to));
         self.nft(&format!("add rule bridge faults lost iifname {from} oifname {to} drop"));
     }
 
-    /// Lets no packet pass between two groups of hosts.
+    /// Drops all packets between two groups of hosts.
     pub fn partition(&self, one: &[usize], other: &[usize]) {
         for (&a, &b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
             self.mute(a, b);
@@ -46,16 +46,16 @@ impl Cluster {
         }
     }
 
-    /// Ends whatever [`mute`](Self::mute) and [`partition`](Self::partition) have begun.
+    /// Removes all faults added by [`mute`](Self::mute) and [`partition`](Self::partition).
     pub fn heal(&self) {
         self.nft("add table bridge faults");
         self.nft("delete table bridge faults");
     }
 
-    /// Lets no more than so many kilobits a second come to a host; nothing means as many as can.
+    /// Limits a host's inbound bandwidth to `kilobits` per second. `None` removes the limit.
     pub fn slow(&self, number: usize, kilobits: Option<u32>) {
         let port = host::cable(number);
-        // There may be none.
+        // This fails if no limit is set, which is fine.
         let _ = self.switch.command("tc").args(["qdisc", "del", "dev", &port, "root"]).output();
         if let Some(kilobits) = kilobits {
             let rate = format!("{kilobits}kbit");

@@ -1,5 +1,6 @@
-//! Real clusters on one machine: each daemon on a host of its own, with its own network, mounts, processes and name, all on one
-//! switch. A host can lose its power, its daemon, or its cable, and come back.
+//! A harness for real clusters on one machine. Each daemon runs on a simulated host with separate network, mount, PID
+//! and UTS namespaces, and all hosts share one bridge. A host can lose power, its daemon or its network link, and then
+//! recover.
 
 mod host;
 mod links;
@@ -9,33 +10,34 @@ use std::time::{Duration, Instant};
 
 pub use host::Host;
 
-/// How long anything may take before a test gives up.
+/// How long a test waits for any condition before it fails.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A switch and hosts on it, gone with this value.
+/// A set of simulated hosts connected to one virtual switch. Dropping it removes them all.
 pub struct Cluster {
     dir: tempfile::TempDir,
     program: PathBuf,
     switch: host::Namespaces,
     disk: Option<String>,
-    /// The hosts, from 1.
+    /// The hosts. Host number N is at index N - 1.
     pub hosts: Vec<Host>,
 }
 
 impl Cluster {
-    /// So many hosts, each with a daemon of this program that is a lone node.
+    /// Starts `hosts` hosts, each running a standalone daemon from the binary `program`.
     pub fn start(program: &Path, hosts: usize) -> Self {
         Self::with_disks(program, hosts, None)
     }
 
-    /// The same, where each has a disk of this size for its data (as mount(8) has it for a tmpfs).
+    /// Starts hosts like [`start`](Self::start). If `disk` is given, each host's data directory is a tmpfs of that
+    /// size, in mount(8) syntax.
     pub fn with_disks(program: &Path, hosts: usize, disk: Option<&str>) -> Self {
         let mut cluster = Self::empty(program, disk);
         (0..hosts).for_each(|_| cluster.add(&[]));
         cluster
     }
 
-    /// A switch without hosts.
+    /// Creates a switch with no hosts.
     pub fn empty(program: &Path, disk: Option<&str>) -> Self {
         let dir = tempfile::Builder::new().prefix(&format!("orca-c{}-", std::process::id())).tempdir().unwrap();
         let switch = host::Namespaces::new("switch", None);
@@ -45,12 +47,12 @@ impl Cluster {
         Self { dir, program: program.into(), switch, disk, hosts: Vec::new() }
     }
 
-    /// Whether hosts have disks of their own.
+    /// Returns whether each host has a size-limited data disk.
     pub fn has_disks(&self) -> bool {
         self.disk.is_some()
     }
 
-    /// One more host, whose daemon has these arguments too.
+    /// Adds a host and starts its daemon with the extra arguments `args`.
     pub fn add(&mut self, args: &[&str]) {
         let number = self.hosts.len() + 1;
         let mut host = Host::new(&self.dir.path().join(number.to_string()), &self.program, number);
@@ -63,48 +65,49 @@ impl Cluster {
         self.hosts.push(host);
     }
 
-    /// The host of this number, from 1.
+    /// Returns the host with the 1-based `number`.
     pub fn host(&self, number: usize) -> &Host {
         &self.hosts[number - 1]
     }
 
-    /// Ends all processes of a host at once, as a loss of power does.
+    /// Simulates a power loss by killing all processes of a host.
     pub fn cut_power(&mut self, number: usize) {
         self.hosts[number - 1].power_off();
     }
 
-    /// Boots a host again.
+    /// Powers a host on again and starts its daemon.
     pub fn boot(&mut self, number: usize) {
         self.hosts[number - 1].power_on(&self.switch);
         self.hosts[number - 1].start_daemon();
     }
 
-    /// Ends a host's daemon as a crash does; its containers go on.
+    /// Kills a host's daemon with SIGKILL. Its containers keep running.
     pub fn kill_daemon(&mut self, number: usize) {
         self.hosts[number - 1].kill_daemon();
     }
 
-    /// Ends it in order, as a service manager does.
+    /// Stops a host's daemon gracefully with SIGTERM, as a service manager would.
     pub fn stop_daemon(&mut self, number: usize) {
         self.hosts[number - 1].stop_daemon();
     }
 
-    /// Starts it again.
+    /// Starts a host's daemon again.
     pub fn start_daemon(&mut self, number: usize) {
         self.hosts[number - 1].start_daemon();
     }
 
-    /// Has a host's daemon stand still, in the middle of whatever it does; its containers go on.
+    /// Suspends a host's daemon with SIGSTOP. Its containers keep running.
     pub fn suspend_daemon(&self, number: usize) {
         self.hosts[number - 1].send("-STOP");
     }
 
-    /// Has it go on.
+    /// Resumes a suspended daemon with SIGCONT.
     pub fn resume_daemon(&self, number: usize) {
         self.hosts[number - 1].send("-CONT");
     }
 
-    /// Makes the first host a cluster, and lets so many managers and workers join it, in this order.
+    /// Initializes a swarm on host 1 and joins the following hosts, first as managers and then as workers. `managers`
+    /// includes host 1.
     pub fn form(&mut self, managers: usize, workers: usize) {
         let first = self.host(1).address();
         self.host(1).ok(&["swarm", "init", "--advertise-addr", &first]);
@@ -116,7 +119,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until something is so.
+    /// Polls until `done` returns true and returns the elapsed time. Panics on timeout.
     pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) -> Duration {
         let begin = Instant::now();
         while !done() {
@@ -135,7 +138,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.hosts.iter().for_each(Host::tell);
         }
-        // What a host without power has left in the kernel of this machine, only its own daemon knows to remove.
+        // A powered-off host leaves state in this machine's kernel that only its daemon can remove, so boot it first.
         self.heal();
         for host in &mut self.hosts {
             if host.has_power() {

@@ -1,4 +1,4 @@
-//! What can happen in the simulated world, and the one queue of it.
+//! The simulator's events and its event queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,89 +7,88 @@ use agent::task;
 use manager::state::{Command, State};
 use model::{AssignmentsDiff, ContainerId, TaskId, TaskStatus, Timestamp};
 
-/// One thing that happens. `node` is an index; `life` is the daemon's, so that nothing of a killed one goes on.
+/// An event in the simulation. `node` is an index into the world's nodes. `incarnation` identifies one run of the
+/// node's daemon, so that the events of a killed daemon are discarded.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A user does something.
+    /// A user performs a random action.
     User,
-    /// Something breaks.
+    /// A random fault is injected.
     Fault,
-    /// A manager begins to lead.
+    /// A manager becomes the leader.
     Elected { term: u64 },
-    /// The leader decides; `overdue`: no answer has come to its last proposal.
+    /// The leader runs its planner. `overdue` means that its last proposal got no response.
     Decide { term: u64, overdue: bool },
-    /// The leader looks at the nodes' deadlines.
+    /// The leader checks the nodes' heartbeat deadlines.
     Deadline { term: u64 },
-    /// A proposal reaches the log.
+    /// A proposal is appended to the log.
     Land(Box<Proposal>),
-    /// A session sends what has changed.
+    /// The manager sends changed assignments on a session.
     Dispatch { node: usize, session: u64 },
-    /// It arrives.
+    /// An assignment message arrives at a node.
     Assign { node: usize, session: u64, sequence: u64, full: bool, diff: Box<AssignmentsDiff> },
-    /// A node's balancers lead to these tasks alone, as a message says.
+    /// A node's load balancers start routing to exactly `tasks`, as the assignment message `sequence` specified.
     Balance { node: usize, session: u64, sequence: u64, tasks: BTreeSet<TaskId> },
-    /// Statuses arrive at the manager.
+    /// Task statuses arrive at the manager.
     Report { node: usize, session: u64, reports: Vec<(TaskId, TaskStatus)> },
-    /// An agent is heard of.
+    /// An agent's heartbeat arrives at the manager.
     Beat { node: usize, session: u64 },
-    /// A manager lets a node run until then what must not run twice.
+    /// A node receives a lease that allows it to run singletons until `until`.
     Lease { node: usize, session: u64, until: Duration },
-    /// A shim looks whether its node still has the lease that its container runs by.
+    /// A shim checks whether the node lease that its container requires has expired.
     Lapse { node: usize, container: ContainerId, generation: u64 },
-    /// An agent says what its node has.
+    /// An agent's node description arrives at the manager.
     Describe { node: usize, session: u64 },
-    /// An agent looks for the leader.
+    /// An agent tries to connect to the leader.
     Connect { node: usize, life: u64 },
     /// A daemon starts.
     Boot { node: usize, life: u64 },
-    /// An agent compares assignments with containers.
+    /// An agent reconciles its containers with its assignments.
     Reconcile { node: usize, life: u64 },
-    /// An agent sends statuses.
+    /// An agent sends task statuses.
     Tell { node: usize, life: u64 },
-    /// An agent carries an action out.
+    /// An agent executes an action of a container's state machine.
     Perform { node: usize, life: u64, container: ContainerId, action: task::Action },
-    /// The agent learns of something.
+    /// An event is delivered to a container's state machine.
     Happened { node: usize, life: u64, container: ContainerId, event: task::Event },
-    /// Deadlines of containers.
+    /// An agent checks the deadlines of its containers.
     Tick { node: usize, life: u64 },
-    /// A process ends; the shim writes it down, whoever listens.
+    /// A container's process exits. The shim records the exit even if the daemon is down.
     Ended { node: usize, container: ContainerId, generation: u64, code: i32 },
 }
 
-/// Who proposes.
+/// The source of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Author {
-    /// The leader's cores.
+    /// The leader's planner.
     Leader,
-    /// Agents' statuses.
+    /// Task status reports from agents.
     Reports,
-    /// What is known of nodes.
+    /// Node registration and liveness updates.
     Nodes,
-    /// A user.
+    /// A user request.
     User,
 }
 
-/// Commands on their way into the log.
+/// Commands that have been proposed but are not in the log yet.
 #[derive(Debug, Clone)]
 pub struct Proposal {
-    /// Which one of its leader's.
+    /// The proposal's sequence number within its leader's term.
     pub number: u64,
-    /// Whose term it was made in.
+    /// The term in which the proposal was made.
     pub term: u64,
-    /// By whom.
     pub author: Author,
-    /// When.
+    /// The leader's wall-clock time when the proposal was made.
     pub now: Timestamp,
-    /// The state that it was decided on.
+    /// The state on which the proposal was based.
     pub decided_on: State,
-    /// Whether the author learns what became of it.
+    /// Whether the author receives the result.
     pub answered: bool,
-    /// What to do.
     pub commands: Vec<Command>,
 }
 
 impl Event {
-    /// The node that it happens on.
+    /// Returns the index of the node on which the event happens, or `None` if it happens on the manager.
     pub fn node(&self) -> Option<usize> {
         match self {
             Self::User
@@ -117,7 +116,7 @@ impl Event {
         }
     }
 
-    /// For the trace.
+    /// Returns a one-line description for the trace.
     pub fn label(&self) -> String {
         match self {
             Self::Land(proposal) => {
@@ -151,7 +150,7 @@ impl Event {
     }
 }
 
-/// The beginning of an id.
+/// Returns the first six characters of an ID.
 pub fn short(id: &impl ToString) -> String {
     id.to_string().chars().take(6).collect()
 }
@@ -176,7 +175,7 @@ fn command_label(command: &Command) -> String {
     }
 }
 
-/// Events in the order of their times, and of their making where these are the same.
+/// The event queue and virtual clock. Events are ordered by time, and then by insertion order.
 #[derive(Debug, Default)]
 pub struct Queue {
     now: Duration,
@@ -185,23 +184,24 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The virtual time.
+    /// Returns the current virtual time.
     pub fn now(&self) -> Duration {
         self.now
     }
 
-    /// Lets something happen after a while.
+    /// Schedules `event` after `delay`.
     pub fn after(&mut self, delay: Duration, event: Event) {
         self.at(self.now + delay, event);
     }
 
-    /// Lets something happen at a time, or now if that has passed.
+    /// Schedules `event` at the time `at`, or now if that time has passed.
     pub fn at(&mut self, at: Duration, event: Event) {
         self.made += 1;
         self.events.insert((at.max(self.now), self.made), event);
     }
 
-    /// The next event up to a time; the clock goes with it.
+    /// Pops the next event that is due by `until` and advances the clock to it. If there is none, advances the clock to
+    /// `until`.
     pub fn next(&mut self, until: Duration) -> Option<Event> {
         match self.events.first_entry() {
             Some(first) if first.key().0 <= until => {

@@ -1,4 +1,5 @@
-//! Nodes request, alter and replay imports during the usual chaos, while a user approves and revokes some of them.
+//! A scenario in which nodes request, alter and replay imports during the usual chaos, while a user approves and
+//! revokes some of them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::world::World;
 
 const STEPS: u32 = 60;
 const STEP: Duration = Duration::from_millis(250);
-/// Nodes that have joined and never connect.
+/// Nodes that have joined the cluster but never connect.
 const JOINERS: [NodeId; 2] = [NodeId::from_random(1), NodeId::from_random(2)];
-/// Few enough different imports that requests and approvals often meet.
+/// The number of distinct imports. Small, so that requests and approvals often match.
 const SERVICES: u64 = 3;
 const PREFIX: &str = "imported-";
 
-/// What happened in a run.
+/// The import counts of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// Imports that added a service.
@@ -30,7 +31,7 @@ pub struct Outcome {
     pub refused: u32,
 }
 
-/// Returns an import of one service. The `altered` variant has the same ids and is privileged.
+/// Returns an import of one service. The `altered` variant has the same IDs but is privileged.
 fn projects(number: u64, altered: bool) -> Projects {
     let mode = ServiceMode::Replicated { replicas: 0 };
     let mut spec = ServiceSpec { name: format!("{PREFIX}{number}"), mode, ..ServiceSpec::default() };
@@ -46,7 +47,7 @@ fn imported(world: &World) -> impl Iterator<Item = &Service> {
 /// Runs one seed. The user never approves an altered import.
 ///
 /// # Errors
-/// Returns the first violated invariant, after the last events of the trace.
+/// Returns the last events of the trace, followed by the first violated invariant.
 pub fn run(run: Run) -> Result<Outcome, String> {
     let (mut world, mut random) = (World::new(run), Random::new(!run.seed));
     for node in JOINERS {
@@ -87,7 +88,8 @@ pub fn run(run: Run) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Sends a request, and returns its id if it is pending. A pending request is proposed anyway, to test `apply` as well.
+/// Sends an import request and returns its ID if it is pending. A pending import is proposed anyway, to test that
+/// `apply` rejects it too.
 fn request(world: &mut World, node: NodeId, projects: Projects) -> Option<String> {
     match review(world.state(), node, projects.clone(), world.wall_of_leader()).ok()? {
         Review::Approved { command, .. } => {

@@ -1,4 +1,4 @@
-//! Broken cores. The simulator must notice each of them: that is what shows that it can notice anything.
+//! Deliberate bugs for mutation testing. The simulator must detect each one, which shows that its checks are effective.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,88 +11,88 @@ use model::{AssignmentsDiff, Availability, Node, NodeState, Service, ServiceId, 
 
 use crate::invariants::volumes;
 
-/// What is broken, around the cores and never inside of them.
+/// A bug injected by altering the inputs or outputs of the manager and agent logic. The logic itself is never modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
     /// The orchestrator never removes a task.
     KeepsTasks,
-    /// The reaper never deletes one.
+    /// The task reaper never deletes a task.
     KeepsHistory,
-    /// The reaper forgets networks.
+    /// The reaper never removes networks.
     LeaksNetworks,
-    /// Tasks may start whatever they depend on.
+    /// Tasks start without waiting for their dependencies.
     SkipsDependencies,
-    /// The orchestrator makes a task more than there are slots.
+    /// The orchestrator creates one more task than there are slots.
     SurplusTask,
-    /// The scheduler never assigns.
+    /// The scheduler never assigns a task.
     NeverSchedules,
-    /// Statuses are taken in the order of their arrival.
+    /// Task statuses are applied in arrival order, ignoring their revisions.
     TakesStaleStatus,
-    /// Sessions do not say what is gone.
+    /// Assignment updates omit removed tasks.
     SendsNoRemovals,
-    /// The agent leaves containers of removed tasks.
+    /// The agent does not remove the containers of removed tasks.
     KeepsContainers,
-    /// The agent runs what its user has stopped.
+    /// The agent keeps running containers that a user has stopped.
     IgnoresStop,
-    /// The agent takes every probe for a pass.
+    /// The agent treats every health check as passed.
     IgnoresHealth,
-    /// The agent never learns that a process has ended.
+    /// The agent never learns that a process has exited.
     MissesExits,
-    /// A starting daemon does not look for running shims.
+    /// A restarted daemon does not look for running shims.
     ForgetsShims,
-    /// A new session is not told what the last one was.
+    /// The agent does not resend task statuses on a new session.
     ReportsOnce,
-    /// The agent never kills.
+    /// The agent never sends SIGKILL.
     NeverKills,
-    /// The agent starts tasks that are only to be ready.
+    /// The agent starts tasks whose desired state is only `Ready`.
     StartsEarly,
-    /// Tasks never give way to newer ones.
+    /// Old tasks are never shut down during an update.
     KeepsOld,
-    /// Tasks that are ready are never let go.
+    /// Tasks in the `Ready` state are never allowed to run.
     NeverLetsGo,
-    /// Rolling updates have no end.
+    /// Rolling updates never complete.
     NeverFinishes,
-    /// Global services forget a node.
+    /// A global service gets no task on one node.
     ForgetsNode,
-    /// The scheduler takes nodes that take no tasks, or lack what is asked for.
+    /// The scheduler assigns tasks to a drained node.
     IgnoresFitness,
-    /// The scheduler fills the first node, whatever is reserved there.
+    /// The scheduler fills the first node, ignoring resource reservations.
     Overbooks,
-    /// The scheduler forgets that ports of nodes are taken.
+    /// The scheduler ignores host port conflicts.
     SharesPorts,
-    /// The scheduler forgets where volumes are.
+    /// The scheduler ignores which nodes have a task's volumes.
     LeavesVolumes,
-    /// The agent takes success for failure.
+    /// The agent treats a successful exit as a failure.
     RepeatsSuccess,
-    /// The log loses its last entries with its leader.
+    /// The log loses its last entries when the leader changes.
     LosesEntries,
-    /// A new leader lets every task end, to begin afresh.
+    /// A new leader removes and recreates every task.
     RestartsAll,
-    /// Agents give out addresses of others' parts.
+    /// Agents allocate addresses from other nodes' address blocks.
     LeavesItsPart,
-    /// Tasks end whoever still leads to them.
+    /// Tasks are stopped while load balancers still route to them.
     EndsAtOnce,
-    /// The leader does not wait for the end of leases.
+    /// The leader does not wait for leases to expire.
     IgnoresLeases,
-    /// Shims do not keep to leases: agents alone do.
+    /// Shims do not enforce leases, so only a running agent does.
     OutlivesLease,
-    /// The agent says that a task has ended while its process is about to.
+    /// The agent reports a task as stopped before its process has exited.
     ReportsEarly,
-    /// What is removed ends before what depends on it.
+    /// Removed services stop before the services that depend on them.
     EndsInAnyOrder,
-    /// Managers approve an import themselves when a node asks for it. Only [`crate::imports`] shows it.
+    /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
     ApprovesImports,
-    /// Rolling updates that fail are neither paused nor taken back.
+    /// Failed rolling updates are neither paused nor rolled back.
     IgnoresFailures,
-    /// With the first task of an old spec all of them end.
+    /// A rolling update stops all old tasks together with the first one.
     RollsAtOnce,
 }
 
 impl Mutant {
-    /// Those that only rollouts of which it is known how they must end can show.
+    /// The mutants that only the rollout scenarios can detect, because their expected outcome is known.
     pub const OF_ROLLOUTS: [Self; 2] = [Self::IgnoresFailures, Self::RollsAtOnce];
 
-    /// All others.
+    /// The mutants that the random simulation must detect.
     pub const ALL: [Self; 33] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
@@ -129,7 +129,7 @@ impl Mutant {
         Self::EndsInAnyOrder,
     ];
 
-    /// Breaks a leader's plan.
+    /// Mutates the commands of a leader's plan.
     pub fn plan(self, state: &State, commands: &mut Vec<Command>) {
         match self {
             Self::IgnoresFitness => misplace(state, commands),
@@ -144,7 +144,7 @@ impl Mutant {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Remove, .. }))
             }
             Self::KeepsHistory => {
-                // Without the deletion of tasks, nothing after it would be taken either.
+                // Also drop the service removal, which would be rejected while the service's tasks exist.
                 let gone = |c: &Command| matches!(c, Command::DeleteTask { .. } | Command::RemoveService { .. });
                 commands.retain(|c| !gone(c));
             }
@@ -180,7 +180,7 @@ impl Mutant {
         }
     }
 
-    /// Breaks what a leader does first.
+    /// Returns the commands that a mutated leader commits right after its election.
     pub fn elected(self, state: &State) -> Vec<Command> {
         let tasks = state.tasks.in_order().filter(|task| task.is_live());
         match self {
@@ -196,7 +196,7 @@ impl Mutant {
         }
     }
 
-    /// Breaks what an entry has made of the state: statuses count as they come, whatever their revision.
+    /// Mutates the state after `entry` was applied, by overwriting task statuses regardless of their revision.
     pub fn entry(self, entry: &Entry, state: &mut State) {
         for command in entry.commands.iter().filter(|_| self == Self::TakesStaleStatus) {
             let Command::ReportStatuses { reports, .. } = command else { continue };
@@ -208,7 +208,7 @@ impl Mutant {
         }
     }
 
-    /// Breaks what becomes of tasks on nodes that are down.
+    /// Mutates the decisions about tasks on nodes that are down.
     pub fn lost(self, lost: &mut Lost, state: &State) {
         if self == Self::IgnoresLeases {
             let tasks = std::mem::take(&mut lost.waiting).into_keys().filter_map(|task| state.tasks.get(&task));
@@ -216,14 +216,14 @@ impl Mutant {
         }
     }
 
-    /// Breaks what a session sends.
+    /// Mutates an assignment update.
     pub fn diff(self, diff: &mut AssignmentsDiff) {
         if self == Self::SendsNoRemovals {
             diff.removed_tasks.clear();
         }
     }
 
-    /// Breaks what an agent decides.
+    /// Mutates the actions that an agent's reconciler returns.
     pub fn reconcile(self, actions: &mut Vec<worker::Action>) {
         let removes =
             |action: &worker::Action| matches!(action, worker::Action::SetGoal { goal: task::Goal::Remove { .. }, .. });
@@ -236,7 +236,7 @@ impl Mutant {
         }
     }
 
-    /// Breaks what a container learns; `None`: it never does.
+    /// Mutates an event for a container's state machine. Returns `None` to drop the event.
     pub fn event(self, event: task::Event) -> Option<task::Event> {
         match event {
             task::Event::Exited { .. } if self == Self::MissesExits => None,
@@ -251,18 +251,18 @@ impl Mutant {
         }
     }
 
-    /// Breaks what is to become of a container.
+    /// Mutates a container's desired state.
     pub fn goal(self, goal: task::Goal) -> task::Goal {
         if self == Self::StartsEarly && goal == task::Goal::Ready { task::Goal::Run } else { goal }
     }
 
-    /// Breaks what is done; `false`: nothing is.
+    /// Returns whether `action` should be executed.
     pub fn performs(self, action: &task::Action) -> bool {
         !(self == Self::NeverKills && *action == task::Action::Kill)
     }
 }
 
-/// Has tasks end before anything else is done.
+/// Prepends commands that set the desired state of `tasks` to `desired`.
 fn end<'a>(tasks: impl Iterator<Item = &'a Task>, desired: TaskState, commands: &mut Vec<Command>) {
     let ending = tasks.filter(|task| task.desired < desired);
     let ending = ending.map(|task| Command::SetDesired { task: task.id, desired, seen: task.meta.version });
@@ -281,7 +281,7 @@ fn roll_at_once(state: &State, commands: &mut Vec<Command>) {
     end(old, TaskState::Shutdown, commands);
 }
 
-/// Gives tasks to a node that must not have them, if there is one.
+/// Redirects all task assignments to a drained node, if there is one.
 fn misplace(state: &State, commands: &mut [Command]) {
     let drained = state.nodes.values().find(|node| node.spec.availability == Availability::Drain);
     for command in commands {
@@ -291,7 +291,8 @@ fn misplace(state: &State, commands: &mut [Command]) {
     }
 }
 
-/// Gives tasks to the first node that takes any, meets their constraints, and is chosen for their service.
+/// Redirects each task assignment to the first active node that meets the service's constraints and satisfies
+/// `is_chosen`.
 fn steer(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &Node) -> bool) {
     let new = commands.iter().filter_map(|command| match command {
         Command::CreateTask { task, .. } => Some((task.id, task.service)),
@@ -312,7 +313,7 @@ fn steer(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &
     }
 }
 
-/// Without the task, nothing of it would be taken either.
+/// Drops the creation of the first node-pinned task, and also its assignment, which would otherwise be rejected.
 fn forget_node(commands: &mut Vec<Command>) {
     let first = commands.iter().find_map(|command| match command {
         Command::CreateTask { task, .. } if task.bound.is_some() => Some(task.id),

@@ -1,5 +1,5 @@
-//! A release of a whole stack, whose leader is killed around any one of its steps. Another takes over, and what comes of it is one release,
-//! whole.
+//! A scenario that releases a stack and kills the leader around any one step. A new leader takes over, and the stack
+//! must end up entirely on one release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,46 +20,45 @@ use crate::world::{Strike, World};
 
 const STACK: &str = "shop";
 const REPLICAS: u32 = 2;
-/// The release whose migration fails.
+/// The name of the release whose migration fails.
 const BAD: &str = "bad";
 
-/// What `web` waits for in each release.
+/// The kind of dependency that `web` waits for in each release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gate {
-    /// A service that is healthy.
+    /// A service that must become healthy.
     Serves,
-    /// A job that has succeeded.
+    /// A job that must succeed.
     Job,
-    /// A service that has ended as it should.
+    /// A service that must exit successfully.
     Ends,
 }
 
-/// What a user wants of the stack.
+/// The change that the user makes to the stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Course {
-    /// Another release.
+    /// Deploy a new release.
     Forth,
-    /// The same, as a plan says that is good for one time.
+    /// Deploy a new release from a saved plan, which may be applied only once.
     Planned,
-    /// Another release, whose migration fails.
+    /// Deploy a new release whose migration fails.
     Fails,
-    /// Two of them at once: the later one holds.
+    /// Deploy two releases in quick succession. The later one wins.
     Twice,
-    /// The release before the present one.
+    /// Roll back to the previous release.
     Back,
 }
 
-/// One way for a stack to change.
+/// A stack release scenario.
 #[derive(Debug, Clone, Copy)]
 pub struct Release {
-    /// What its web waits for.
+    /// The dependency that `web` waits for.
     pub gate: Gate,
-    /// What is wanted.
     pub course: Course,
 }
 
 impl Release {
-    /// Every way.
+    /// Returns all release scenarios.
     pub fn all() -> Vec<Self> {
         let of = |gate, courses: &[Course]| courses.iter().map(|course| Self { gate, course: *course }).collect();
         let ways: [Vec<Self>; 3] = [
@@ -70,10 +69,10 @@ impl Release {
         ways.concat()
     }
 
-    /// Has the stack changed; how many steps the leaders have taken.
+    /// Runs the scenario and returns the number of plans that the leaders committed.
     ///
     /// # Errors
-    /// What must not be, or is not as it is documented in the end, with the last events.
+    /// Returns the last events, followed by the violated invariant or the deviation from the documented outcome.
     pub fn run(self, strike: Option<Strike>) -> Result<u64, String> {
         let mut world = World::new(Run { seed: 1, nodes: Some(3), mutant: None });
         world.be_calm();
@@ -111,7 +110,8 @@ impl Release {
         come_to_rest(world, |world| unlike(world, release, Some(state)))
     }
 
-    /// Who does not know whether a plan was carried out, as the leader was gone, may ask for it again.
+    /// Applies a saved plan twice, as a client would if the leader died before responding. The second attempt must have
+    /// no effect.
     fn apply_once(self, world: &mut World) -> Result<(), String> {
         let command = self.command("two", Some(world.state().version));
         world.commit(Author::User, vec![command.clone()]);
@@ -180,7 +180,8 @@ fn service(key: &str, release: &str, behaviour: Behaviour) -> ServiceSpec {
     ServiceSpec { name: format!("{STACK}_{key}"), stack, container, update, rollback: update, ..ServiceSpec::default() }
 }
 
-/// In what the stack is not this release, whole, with its update in this state.
+/// Returns how the stack differs from a complete deployment of `release` with the update state `state`, or `None` if it
+/// matches.
 fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<String> {
     let all: Vec<&Task> = world.state().tasks.values().map(Arc::as_ref).filter(|task| task.is_live()).collect();
     let Some(web) = world.state().service_of_stack(STACK, "web") else { return Some("there is no web".into()) };
@@ -196,7 +197,8 @@ fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<St
     if is_whole { strays(world, &all) } else { Some(format!("{serving:?} serve, and not all of release {release}")) }
 }
 
-/// Releases whose gate has let them pass: no container of their web begins before.
+/// An invariant that no `web` container starts before its release's gate has passed. Stores the releases whose gate has
+/// passed.
 #[derive(Debug, Default)]
 struct Gated(BTreeSet<String>);
 

@@ -1,4 +1,5 @@
-//! What must hold once nothing breaks any more: everything is as declared, and nobody has anything left to do.
+//! Convergence checks for after all faults are healed: the cluster matches the declared state, and no manager or agent
+//! has work left.
 
 use agent::worker;
 use manager::assignment::assignments;
@@ -13,7 +14,7 @@ use crate::stacks::Behaviour;
 use crate::world::{Record, Shim, World};
 
 impl World {
-    /// What is not yet as it must be in the end.
+    /// Returns the first reason why the cluster has not converged, or `None` if it has.
     pub fn unrest(&self) -> Option<String> {
         let busy = self.nodes.iter().position(|node| !node.alive || node.daemon.session.is_none());
         busy.map(|node| format!("node {node} has no session"))
@@ -23,7 +24,7 @@ impl World {
             .or_else(|| invariants::check(self.state()).err())
     }
 
-    /// A cluster in which nothing is declared has nothing.
+    /// Describes any objects that remain after all stacks have been removed.
     pub fn remains(&self) -> Option<String> {
         let state = self.state();
         let networks = state.networks.values().filter(|network| network.spec.stack.is_some()).count();
@@ -39,7 +40,7 @@ impl World {
         kinds.iter().find(|(_, count)| *count > 0).map(|(kind, count)| format!("{count} {kind} remain"))
     }
 
-    /// The cores, asked again, want nothing.
+    /// Describes the first command that a fresh plan would issue, or returns `None` if the plan is empty.
     pub(crate) fn unfinished(&self) -> Option<String> {
         let mut ids = self.manager.ids;
         let commands = plan(self.state(), self.wall_of_leader(), &mut ids).plan.commands;
@@ -51,19 +52,19 @@ impl World {
         if service.removing {
             return Some(format!("service {name} is still being removed"));
         }
-        // What has no room waits for it, and those that are to give way to it with it.
+        // An unschedulable task stays pending, and so does the replacement of the old tasks.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.has_room(task);
         if service.spec.rolls() && self.state().tasks_of(service.id).any(waits) {
             return None;
         }
-        // One that waits for what will not happen goes on for ever.
+        // An update whose dependency is never met stays in progress forever.
         let held = dependencies::verdict(self.state(), service);
         if held.is_met() && service.update.as_ref().is_some_and(|update| update.state.goes_on()) {
             return Some(format!("service {name} is still being updated: {}", self.tasks_in_words(service)));
         }
-        // What rolls leaves a history, which is no longer asked for anything.
+        // A service with rolling updates keeps a task history, which is ignored here.
         let is_there = |task: &&Task| !service.spec.rolls() || task.is_live();
-        // What a node has done stays done, should it no longer fit.
+        // A job's task on a node stays even if the node no longer matches the constraints.
         let fits = |node: &Node| service.spec.placement.unmet(node).is_none();
         let is_past = |task: &&Task| {
             let node = task.bound.and_then(|node| self.state().nodes.get(&node));
@@ -76,7 +77,7 @@ impl World {
             Some(slots) => (1..=slots).map(Place::Slot).collect(),
             None => self.state().nodes.values().filter(|node| fits(node)).map(|node| Place::Node(node.id)).collect(),
         };
-        // Where the next task is not let go the one before it stays, and what a user has stopped does not end.
+        // An old task stays while its replacement is held back, and a job that a user has stopped never completes.
         let stopped = self.state().tasks_of(service.id).any(|task| task.is_live() && task.intent.stopped);
         if service.spec.rolls() && (!held.is_met() || service.spec.mode.is_job() && stopped) {
             return None;
@@ -130,7 +131,7 @@ impl World {
         judge(task, record, runs)
     }
 
-    /// Whether a task could be on a node, by the simulator's own reckoning.
+    /// Returns whether any node could run `task`, according to the simulator's independent checks.
     fn has_room(&self, task: &Task) -> bool {
         let state = self.state();
         state.nodes.values().any(|node| {
@@ -156,7 +157,8 @@ impl World {
     }
 }
 
-/// Whether a task that may run is in a state that its process and its policy lead to.
+/// Checks that the state of a task that should run is consistent with its process and restart policy. Returns the
+/// mismatch, if any.
 fn judge(task: &Task, record: &Record, runs: bool) -> Option<String> {
     let state = task.status.state;
     let policy = &record.spec.restart;
@@ -169,11 +171,10 @@ fn judge(task: &Task, record: &Record, runs: bool) -> Option<String> {
         return runs.then(|| "runs, though its user has stopped it".into());
     }
     let behaviour = Behaviour::of(&record.spec);
-    // What a fault ended or kept from starting stays so where the policy lets it.
+    // A task that a fault stopped or kept from starting stays down if its restart policy allows that.
     let ended = match state {
         TaskState::Complete => !matches!(policy.condition, RestartCondition::Always | RestartCondition::UnlessStopped),
-        // A start that fails is not tried again, whatever the policy (Docker's behaviour).
-        // Nor is a container whose hook has failed.
+        // As in Docker, a failed start is never retried, regardless of the policy. The same applies to a failed hook.
         TaskState::Failed => {
             let started = record.status.container.as_ref().is_some_and(|c| c.started_at.is_set());
             gives_up || !started || record.status.error.is_some()
@@ -193,12 +194,12 @@ fn judge(task: &Task, record: &Record, runs: bool) -> Option<String> {
         Behaviour::Serves | Behaviour::Stubborn if record.spec.healthcheck.is_some() && health != Health::Healthy => {
             Some(format!("its health is {health:?}"))
         }
-        // What is ended for it goes the way of what fails.
+        // A container that is stopped for being unhealthy is treated like one that failed.
         Behaviour::Sick if policy.ends_unhealthy => gives_up.then(|| "is to end".into()),
         Behaviour::Sick if !runs || health != Health::Unhealthy => {
             Some(format!("is sick, and its health is {health:?}"))
         }
-        // Those end and begin again for ever, unless their policy lets them rest.
+        // These containers exit and restart forever, unless their restart policy stops them.
         Behaviour::Finishes if policy.condition == RestartCondition::OnFailure => Some("is to complete".into()),
         Behaviour::Finishes | Behaviour::Fails if gives_up => Some("is to end".into()),
         _ => None,

@@ -1,4 +1,5 @@
-//! A rollout whose leader is killed around any one of its steps. Another takes over, and what comes of it is what is documented.
+//! A scenario that runs a rolling update and kills the leader around any one step. A new leader takes over, and the
+//! outcome must match the documented behaviour.
 
 use std::time::Duration;
 
@@ -21,24 +22,24 @@ const OLD: &str = "image:old";
 const NEW: &str = "image:new";
 /// How long a rollout may take.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How often one looks whether it is over.
+/// The interval between convergence checks.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// One way for a release to go.
+/// A rolling update scenario.
 #[derive(Debug, Clone, Copy)]
 pub struct Rollout {
-    /// Which container is there first.
+    /// Whether the old container stops before the new one starts.
     pub order: UpdateOrder,
-    /// What becomes of it when it fails.
+    /// The action to take if the update fails.
     pub action: FailureAction,
-    /// What the new containers do.
+    /// The behaviour of the new containers.
     pub release: Behaviour,
-    /// Which core is broken.
+    /// The bug to inject, if any.
     pub mutant: Option<Mutant>,
 }
 
 impl Rollout {
-    /// Every way.
+    /// Returns every combination of update order, failure action and container behaviour.
     pub fn all() -> Vec<Self> {
         let orders = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
         let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
@@ -48,10 +49,10 @@ impl Rollout {
         ways.map(|(order, action, release)| Self { order, action, release, mutant: None }).collect()
     }
 
-    /// Rolls the release out; how many steps the leaders have taken.
+    /// Runs the rolling update and returns the number of plans that the leaders committed.
     ///
     /// # Errors
-    /// What must not be, or is not as it is documented in the end, with the last events.
+    /// Returns the last events, followed by the violated invariant or the deviation from the documented outcome.
     pub fn run(self, strike: Option<Strike>) -> Result<u64, String> {
         let mut world = World::new(Run { seed: 1, nodes: Some(3), mutant: self.mutant });
         world.be_calm();
@@ -101,7 +102,8 @@ impl Rollout {
         self.release == Behaviour::Serves
     }
 
-    /// So many containers serve at every moment: one place gives way at a time.
+    /// Returns the minimum number of containers that must be running at all times, given that one slot is updated at a
+    /// time.
     fn least(self) -> usize {
         match (self.order, self.action) {
             (_, FailureAction::Continue) if !self.succeeds() => 0,
@@ -110,7 +112,7 @@ impl Rollout {
         }
     }
 
-    /// What is not as documented in the end.
+    /// Returns how the service differs from the documented outcome, or `None` if it matches.
     fn unlike(self, service: &Service, tasks: &[&Task]) -> Option<String> {
         let state = service.update.as_ref().map(|update| update.state);
         let (expected, image) = match self.action {
@@ -135,7 +137,7 @@ impl Rollout {
     }
 }
 
-/// Finds out within seconds how a container is.
+/// Returns a health check that reaches a result within seconds.
 pub(crate) fn healthcheck() -> Healthcheck {
     Healthcheck {
         test: Some(HealthTest::Exec(vec!["probe".into()])),
@@ -145,14 +147,14 @@ pub(crate) fn healthcheck() -> Healthcheck {
     }
 }
 
-/// One task in each place, of this version, and all of them serve.
+/// Returns whether each slot has exactly one task, and all tasks are serving with the spec `version`.
 fn all_serve(tasks: &[&Task], version: u64) -> bool {
     let mut slots: Vec<u32> = tasks.iter().map(|task| task.slot).collect();
     slots.sort_unstable();
     slots.into_iter().eq(1..=REPLICAS) && tasks.iter().all(|task| task.spec_version == version && task.status.serves())
 }
 
-/// A process that belongs to none of these tasks.
+/// Describes a running process that belongs to none of `tasks`, if there is one.
 pub(crate) fn strays(world: &World, tasks: &[&Task]) -> Option<String> {
     let running = world.nodes.iter().flat_map(|node| {
         let shims = node.shims.iter().filter(|(_, shim)| shim.runs());
@@ -162,7 +164,8 @@ pub(crate) fn strays(world: &World, tasks: &[&Task]) -> Option<String> {
     stray.map(|record| format!("{} still runs", record.name))
 }
 
-/// Lets time pass until nothing is wrong with the service and its live tasks, and the leader has nothing left to do.
+/// Advances virtual time until `wrong` finds no problem with the service and its live tasks, and the leader has no work
+/// left.
 fn settle(world: &mut World, wrong: impl Fn(&World, &Service, &[&Task]) -> Option<String>) -> Result<(), String> {
     come_to_rest(world, |world| {
         let Some(service) = world.state().service_named(NAME) else { return Some("the service is gone".into()) };
@@ -171,7 +174,7 @@ fn settle(world: &mut World, wrong: impl Fn(&World, &Service, &[&Task]) -> Optio
     })
 }
 
-/// Lets time pass until nothing is wrong, and the leader has nothing left to do.
+/// Advances virtual time until `wrong` finds no problem and the leader has no work left.
 pub(crate) fn come_to_rest(world: &mut World, wrong: impl Fn(&World) -> Option<String>) -> Result<(), String> {
     let deadline = world.now() + PATIENCE;
     loop {
@@ -187,7 +190,7 @@ pub(crate) fn come_to_rest(world: &mut World, wrong: impl Fn(&World) -> Option<S
     }
 }
 
-/// So many containers of the service run at every moment.
+/// An invariant that at least this many containers of the service are running at all times.
 #[derive(Debug)]
 struct Served(usize);
 

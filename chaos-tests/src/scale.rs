@@ -1,9 +1,10 @@
-//! Size instead of chaos: what a large cluster costs its leader, from the submission of services until every task runs.
+//! A scale test without faults. It measures the leader's work in a large cluster, from the creation of services until
+//! every task is running.
 //!
-//! The leader does all that it does in a real cluster, in that order: requests, plans and reports are written as entries of the log,
-//! read back and applied; nodes that a change concerns are told what is new for them. As there, it plans while it
-//! tells nodes and takes their reports. The agents carry out at once what they are told, and say so in two steps. Tasks are on their hosts'
-//! networks. Nothing breaks, and there is no clock: who calls [`run`] may look at one.
+//! The leader performs the same steps as in a real cluster. Requests, plans and reports are encoded as log entries,
+//! decoded and applied, and affected nodes receive assignment updates. Planning runs concurrently with dispatching and
+//! status reports. Agents complete their tasks instantly and report progress in two steps. Tasks use host networking.
+//! There is no clock, so the caller of [`run`] measures the time.
 
 use std::collections::BTreeMap;
 
@@ -15,35 +16,33 @@ use model::{
     ServiceMode, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
 
-/// So many tasks each node has, and each service.
+/// The number of tasks per node, and also per service.
 const TOGETHER: u32 = 100;
-/// Most reports in one entry, as managers do it.
+/// The maximum number of status reports per entry, as in real managers.
 const REPORTS: usize = 4096;
-/// Longest entry that managers take.
+/// The largest entry that managers accept, in bytes.
 const LARGEST_ENTRY: usize = 16 << 20;
 
-/// What it took.
+/// The size of the cluster and of its log after a scale run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Nodes.
     pub nodes: u32,
-    /// Services.
     pub services: u32,
-    /// Tasks, all of which run.
+    /// The number of tasks, all of which are running.
     pub tasks: u32,
-    /// Entries of the log.
+    /// The number of log entries.
     pub entries: u64,
-    /// Bytes of the log.
+    /// The total size of the log entries.
     pub bytes: u64,
 }
 
-/// Does two things that share nothing, at once if it can.
+/// A function that runs two independent closures, in parallel if possible.
 pub type Both = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
-/// Brings so many tasks to run, on a hundredth as many nodes.
+/// Simulates a cluster with one node per 100 tasks until `tasks` tasks are running.
 ///
 /// # Errors
-/// What went wrong.
+/// Fails if an entry is rejected or too large, or if the cluster does not converge.
 pub fn run(tasks: u32, both: Both) -> Result<Outcome, String> {
     let (nodes, services) = (tasks.div_ceil(TOGETHER), tasks.div_ceil(TOGETHER));
     let mut cluster = Cluster::new(nodes)?;
@@ -84,9 +83,9 @@ struct Cluster {
     agenda: Agenda,
     ids: IdSource,
     now: Timestamp,
-    /// What each node has been told.
+    /// The assignments last sent to each node.
     told: BTreeMap<NodeId, Told>,
-    /// Nodes that something concerns since, and what.
+    /// The changes that have not been sent to each affected node yet.
     concerned: BTreeMap<NodeId, Changes>,
     entries: u64,
     bytes: u64,
@@ -116,12 +115,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// What a proposal goes through on its way into the state.
+    /// Encodes `commands` as a log entry and applies it.
     fn commit(&mut self, commands: Vec<Command>) -> Result<(), String> {
         self.take(&codec::encode_entry(&Entry::new(self.now, commands)))
     }
 
-    /// The same of one that is written.
+    /// Decodes and applies an encoded log entry.
     fn take(&mut self, entry: &[u8]) -> Result<(), String> {
         self.now = Timestamp(self.now.0 + 1_000_000);
         if entry.len() > LARGEST_ENTRY {
@@ -143,7 +142,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// One plan, while nodes are told; whether there is more to do.
+    /// Runs one planning round concurrently with dispatching. Returns whether there is more work.
     fn turn(&mut self, both: Both) -> Result<bool, String> {
         let (mut agenda, mut ids) = (std::mem::take(&mut self.agenda), self.ids);
         let (state, now) = (self.state.clone(), self.now);
@@ -156,7 +155,7 @@ impl Cluster {
         Ok(self.agenda.taken() || self.state.version != state.version)
     }
 
-    /// Tells nodes what is new, and takes their reports.
+    /// Sends assignment updates to the affected nodes and commits their status reports.
     fn tell(&mut self) -> Result<(), String> {
         let mut reports: Vec<Command> = Vec::new();
         let mut count = 0;
@@ -181,7 +180,7 @@ impl Cluster {
     }
 }
 
-/// The entry of one plan, unless that is empty.
+/// Runs the planner once and returns the encoded entry, or `None` if the plan is empty.
 fn lead(agenda: &mut Agenda, state: &State, now: Timestamp, ids: &mut IdSource) -> Result<Option<Vec<u8>>, String> {
     let outcome = agenda.plan(state, now, ids);
     if let Some(refusal) = outcome.refused {
@@ -191,7 +190,7 @@ fn lead(agenda: &mut Agenda, state: &State, now: Timestamp, ids: &mut IdSource) 
     Ok(commands.map(|commands| codec::encode_entry(&Entry::new(now, commands))))
 }
 
-/// The next thing that an agent says of a task; `None` once it runs.
+/// Returns the next status that an agent reports for `task`, or `None` once it is running.
 fn report(task: &model::Task, at: Timestamp) -> Option<TaskStatus> {
     let state = match task.status.state {
         TaskState::Assigned => TaskState::Preparing,

@@ -1,4 +1,4 @@
-//! Random small stacks, and how their containers behave.
+//! Generates small random stacks, and defines how their containers behave.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use model::{
 
 use crate::random::Random;
 
-/// What the process of a container does. It is the spec's command, so that the executor finds it there.
+/// The behaviour of a simulated container process. It is encoded in the spec's command, where the executor reads it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Behaviour {
-    /// Runs until it is asked to end.
+    /// Runs until it receives the stop signal.
     Serves,
-    /// Runs until it is killed.
+    /// Ignores the stop signal and runs until it is killed.
     Stubborn,
-    /// Runs, and never passes a probe.
+    /// Runs but never passes a health check.
     Sick,
-    /// Ends with code 0 after a while.
+    /// Exits with code 0 after a while.
     Finishes,
-    /// Ends with code 1 after a while.
+    /// Exits with code 1 after a while.
     Fails,
 }
 
@@ -36,21 +36,22 @@ const BEHAVIOURS: [(Behaviour, &str); 5] = [
 ];
 
 impl Behaviour {
-    /// Of a container's process.
+    /// Returns the behaviour encoded in the command of `spec`.
     pub fn of(spec: &ContainerSpec) -> Self {
         let word = spec.command.as_ref().and_then(|words| words.first());
         let found = BEHAVIOURS.iter().find(|(_, name)| word.is_some_and(|word| word == name));
         found.map_or(Self::Serves, |(behaviour, _)| *behaviour)
     }
 
-    /// The command of a container that behaves so.
+    /// Returns the container command that encodes this behaviour.
     pub fn command(self) -> Vec<String> {
         let found = BEHAVIOURS.iter().find(|(behaviour, _)| *behaviour == self);
         found.map(|(_, name)| (*name).to_owned()).into_iter().collect()
     }
 }
 
-/// A stack of one to four services, in a cluster that has so many times the usual number of users.
+/// Generates a stack of one to four services. `crowd` is the number of users, which scales down the chance of global
+/// services.
 pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
     let count = 1 + random.below(4);
     let mut services: Vec<ServiceSpec> = Vec::new();
@@ -72,8 +73,8 @@ pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
     Stack { name: name.into(), services, networks: vec![network], secrets, ..Stack::default() }
 }
 
-/// The same stack for so many times the nodes: its first service is as many times as large. What is large is on its hosts' networks, as each
-/// node of any other is told of each task there.
+/// Scales a stack for a cluster with `times` as many nodes by multiplying the size of its first service. Large and
+/// global services use host networking, because on any other network every node would receive every task.
 pub fn enlarged(mut stack: Stack, times: u32) -> Stack {
     let is_large = |(index, service): &(usize, &mut ServiceSpec)| {
         times > 1 && !service.singleton && (*index == 0 || service.mode.slots().is_none())
@@ -111,11 +112,11 @@ fn service(
     }
     let attachment = AttachmentSpec { network: network(stack), ..AttachmentSpec::default() };
     let (mut mode, mut container) = (ServiceMode::Replicated { replicas: replicas(random) }, container(secret, random));
-    // One kind of them is the cluster's.
+    // Only the "jobs" stacks use swarm features such as rolling updates, global services and jobs.
     let update = stack.starts_with("jobs").then(|| update(random));
     if update.is_some() {
         mode = match random.below(10) {
-            // As many tasks of them all, however many nodes there are.
+            // Make global services rarer in large clusters, so that their total number of tasks stays the same.
             0 | 1 if random.below(u64::from(crowd) * u64::from(crowd)) == 0 => ServiceMode::Global,
             2 | 3 => {
                 (container.command, container.healthcheck) = (Some(vec!["finish".into()]), None);
@@ -132,7 +133,7 @@ fn service(
             _ => mode,
         };
     }
-    // Of what must not run twice there is one, and its next container does not start first.
+    // A singleton has one replica and must use the stop-first update order.
     let singleton = update.is_some() && matches!(mode, ServiceMode::Replicated { replicas: 1 }) && random.chance(70);
     let update = update.map(|update| match singleton {
         true => UpdateConfig { order: UpdateOrder::StopFirst, ..update },
@@ -153,7 +154,8 @@ fn service(
     service
 }
 
-/// What some services ask of their nodes: labels, room, a port, files, and that few of their like are there.
+/// Adds random placement requirements to `service`: constraints, reservations, a host port, a volume and a per-node
+/// replica limit.
 fn demand(service: &mut ServiceSpec, index: u64, random: &mut Random) {
     let is = |attribute, value: &str| Constraint { attribute, equal: true, value: value.into() };
     let (disk, zone) = (Attribute::EngineLabel("disk".into()), Attribute::NodeLabel("zone".into()));
@@ -179,14 +181,14 @@ fn demand(service: &mut ServiceSpec, index: u64, random: &mut Random) {
         service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
     }
     if random.chance(10) && !service.mode.is_job() {
-        // The same one whenever a service of this name is declared.
+        // Derive the port from the name, so that a redeployed service gets the same one.
         let sum = service.name.bytes().fold(0, |sum: u64, byte| (sum * 31 + u64::from(byte)) % 5_000);
         let published = u16::try_from(1_024 + 4 * sum + index).ok();
         service.ports = vec![PortSpec { published, target: 80, mode: PublishMode::Host, ..PortSpec::default() }];
     }
 }
 
-/// Whatever fails, the tasks of the new spec are to be there in the end.
+/// Generates an update config that continues on failure, so that all tasks eventually have the new spec.
 fn update(random: &mut Random) -> UpdateConfig {
     let order = random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default();
     let parallelism = u32::try_from(random.below(3)).unwrap_or_default();
@@ -194,12 +196,12 @@ fn update(random: &mut Random) -> UpdateConfig {
     UpdateConfig { parallelism, delay, failure_action: FailureAction::Continue, monitor, max_failure_ratio: 0, order }
 }
 
-/// Seldom none.
+/// Returns a random replica count from 0 to 3. Zero is rare.
 pub fn replicas(random: &mut Random) -> u32 {
     random.pick(&[0, 1, 1, 1, 2, 2, 3]).unwrap_or(1)
 }
 
-/// A condition that the other service may come to fulfil.
+/// Generates a dependency on `other` with a condition that suits its behaviour.
 fn dependency(other: &ServiceSpec, random: &mut Random) -> Dependency {
     let behaviour = Behaviour::of(&other.container);
     let condition = match behaviour {
@@ -253,7 +255,7 @@ fn restart(random: &mut Random) -> RestartPolicy {
     RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }
 }
 
-/// Changes one service of a stack: another image, or another number of replicas.
+/// Changes the image or the replica count of one random service in `stack`.
 pub fn change(stack: &mut Stack, random: &mut Random) {
     let index = usize::try_from(random.below(stack.services.len() as u64)).unwrap_or_default();
     let Some(service) = stack.services.get_mut(index) else { return };

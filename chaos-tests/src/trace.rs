@@ -1,12 +1,12 @@
-//! What has happened, as a person reads it, and its hash, by which two runs are compared.
+//! A human-readable trace of events, and a hash of it for comparing two runs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Lines that are kept for the report of a failure.
+/// The number of lines retained for a failure report.
 const KEPT: usize = 150;
 
-/// The last events, and a hash of all.
+/// The most recent events and a hash of all events.
 #[derive(Debug, Clone)]
 pub struct Trace {
     hash: u64,
@@ -16,13 +16,13 @@ pub struct Trace {
 
 impl Default for Trace {
     fn default() -> Self {
-        // FNV-1a's offset basis.
+        // The FNV-1a offset basis.
         Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, last: VecDeque::new() }
     }
 }
 
 impl Trace {
-    /// One thing has happened.
+    /// Records an event.
     pub fn note(&mut self, now: Duration, what: impl Into<String>) {
         let what = what.into();
         for byte in now.as_nanos().to_le_bytes().iter().chain(what.as_bytes()) {
@@ -35,17 +35,17 @@ impl Trace {
         self.last.push_back((now, what));
     }
 
-    /// Of everything so far.
+    /// Returns the hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many things have happened.
+    /// Returns the number of events so far.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// The last lines.
+    /// Returns the most recent events, one per line.
     pub fn text(&self) -> String {
         self.last.iter().map(|(at, what)| format!("{:>12.6} {what}\n", at.as_secs_f64())).collect()
     }

@@ -1,11 +1,11 @@
-//! `cargo run -p chaos-tests -- up 5`: a cluster at a prompt, and nothing of it afterwards.
+//! Tests `cargo run -p chaos-tests -- up 5`: it starts a cluster, executes prompt commands and cleans up on exit.
 #![allow(clippy::unwrap_used)]
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// What is typed in.
+/// The commands entered at the prompt.
 const INPUT: &str =
     "orca 2 node ls -q\nkill 2\nstart 2\ncut 5\norca 1 node inspect -f back:{{.Status.State}} host2\nfly 1\nquit\n";
 
@@ -15,7 +15,7 @@ fn five_hosts_come_up_are_broken_and_leave_nothing() {
     let program = Path::new(env!("CARGO_BIN_EXE_cluster"));
     let mut up = Command::new(program);
     up.args(["up", "5"]);
-    // A test of the whole tree has built it, and would build it anew otherwise.
+    // A workspace-wide test run has already built the binary. Pass it to avoid a rebuild.
     let orca = program.with_file_name("orca");
     if orca.exists() {
         up.arg("--orca").arg(orca);
@@ -30,7 +30,7 @@ fn five_hosts_come_up_are_broken_and_leave_nothing() {
     let ids = said.lines().filter(|line| line.trim_start_matches("> ").len() == 25).count();
     assert!(ids == 5 && said.contains("back:ready"), "{said}{errors}");
     assert!(errors.contains("fly is nothing that can be done to a host"), "{errors}");
-    // Its directory is gone, and so is whatever was begun in it.
+    // The cluster's directory is removed, and none of its processes remain.
     let dir = Path::new(sockets[0]).ancestors().nth(3).unwrap();
     assert!(!dir.exists(), "{} is left", dir.display());
     let left = Command::new("pgrep").args(["-af", dir.to_str().unwrap()]).output().unwrap();

@@ -1,4 +1,4 @@
-//! A malicious worker breaks no invariant, and every invariant fails when its defence is missing.
+//! A malicious worker violates no invariant, and each invariant fails when its defence is disabled.
 
 use chaos_tests::malicious::{INVARIANTS, Mutant, run};
 

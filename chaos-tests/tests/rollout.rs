@@ -1,5 +1,5 @@
-//! A leader is killed right before and right after every step of a rollout, whatever its order, what it does when it fails, and how it goes;
-//! and of a release of a whole stack.
+//! Kills the leader right before and right after every step of a rolling update, for each update order, failure action
+//! and container behaviour. Does the same for stack releases.
 #![allow(clippy::unwrap_used)]
 
 use chaos_tests::mutant::Mutant;
@@ -7,7 +7,7 @@ use chaos_tests::release::Release;
 use chaos_tests::rollout::Rollout;
 use chaos_tests::world::Strike;
 
-/// Every way of one rollout to be interrupted once.
+/// Runs a scenario without faults and then once for every possible kill point. Returns the number of steps.
 fn interrupted(run: impl Fn(Option<Strike>) -> Result<u64, String>) -> Result<u64, String> {
     let steps = run(None)?;
     for step in 1..=steps {
@@ -41,7 +41,7 @@ fn broken_updates_are_noticed() {
     }
 }
 
-/// Without this the other test might not notice anything.
+/// Shows that the leader-kill tests are able to fail.
 #[test]
 fn a_log_that_loses_steps_with_its_leader_is_noticed() {
     let broken = |rollout| Rollout { mutant: Some(Mutant::LosesEntries), ..rollout };

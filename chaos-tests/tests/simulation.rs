@@ -1,4 +1,4 @@
-//! Many seeds come to rest, one seed gives one run, and broken cores are noticed.
+//! Tests that many seeds converge, that runs are deterministic, and that all mutants are detected.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,14 +7,14 @@ use std::thread;
 use chaos_tests::mutant::Mutant;
 use chaos_tests::{Failure, Run, scale, simulate};
 
-/// Runs of the ordinary test; `make sim SEEDS=n` does more.
+/// The number of seeds in a normal test run. `make sim SEEDS=n` runs more.
 const SEEDS: u64 = 500;
-/// Runs that each mutant may survive but the last.
+/// The number of seeds within which each mutant must be detected.
 const SEEDS_OF_A_MUTANT: u64 = 400;
-/// Nodes of large clusters; `sim --nodes N` has more.
+/// The node counts of the large-cluster runs. Use `sim --nodes N` for more.
 const MANY: [u64; 2] = [40, 100];
 
-/// The outcomes of `run` for all numbers below `count`, worked out on all processors.
+/// Calls `run` for every number below `count`, in parallel on all CPUs, and collects the `Some` results.
 fn each<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
     let next = AtomicU64::new(0);
     let work = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|n| *n < count);
@@ -71,7 +71,7 @@ fn unapproved_imports_never_change_the_state() {
     assert!(failure.contains("imported projects imported-"), "{failure}");
 }
 
-/// What it costs is measured by `make sim-scale`.
+/// `make sim-scale` measures the time and memory that this takes.
 #[test]
 fn a_leader_brings_ten_thousand_tasks_to_run() {
     let in_turn: scale::Both = |one, other| {

@@ -1,4 +1,5 @@
-//! The tree's own rules, as tests: what the design says of files, names, pure rooms and the direction of dependencies.
+//! Repository conventions enforced as tests: file sizes, module names, pure modules and the direction of crate
+//! dependencies.
 #![allow(clippy::unwrap_used)]
 
 #[path = "tidy/licences.rs"]
@@ -18,15 +19,15 @@ use std::fs;
 
 use source::{code, crates, files, place, root, rust_files};
 
-/// No file has more lines.
+/// The maximum number of lines in a file.
 const LINES_MAX: usize = 600;
-/// Half of all files have fewer.
+/// The median file must have fewer lines than this.
 const LINES_MEDIAN: usize = 200;
 
-/// Names that say nothing about what is inside.
+/// Module names that are too generic to describe their contents.
 const NAMELESS: &[&str] = &["utils", "util", "helpers", "helper", "common", "misc"];
 
-/// What unfinished work looks like.
+/// Markers of unfinished work.
 const UNFINISHED: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 
 fn demand(violations: &[String]) {
@@ -160,7 +161,7 @@ fn links_of_the_documents_lead_somewhere() {
     demand(&found);
 }
 
-/// What a merge leaves where two changes met is no text of anybody's.
+/// Looks for leftover merge conflict markers in every tracked file.
 #[test]
 fn no_file_has_marks_of_a_merge() {
     let listed = std::process::Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output().unwrap();
@@ -180,7 +181,8 @@ fn no_file_has_marks_of_a_merge() {
     demand(&found);
 }
 
-/// The README's two commands are the first that a newcomer types: what make would run must be whole shell.
+/// The README's two commands are the first that a newcomer runs, so the recipes that make would execute must be valid
+/// shell.
 #[test]
 fn the_makefile_says_what_a_shell_can_read() {
     let targets = ["-n", "build", "demo", "test", "bench"];

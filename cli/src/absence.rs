@@ -1,4 +1,5 @@
-//! Managers that do not answer for the moment: another one is about to lead, or a daemon begins again.
+//! Retries requests while the managers are temporarily unavailable, such as during a leader election or a daemon
+//! restart.
 
 use std::time::{Duration, Instant};
 
@@ -7,12 +8,12 @@ use tonic::{Code, Status};
 use crate::error::{Error, Result};
 use crate::output::progress;
 
-/// How long they are waited for. Another manager leads within seconds, and a daemon needs no longer to begin again.
+/// How long to keep retrying. Leader elections and daemon restarts both finish within seconds.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// The wait before they are asked again.
+/// The delay between retries.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// The time in which nobody has answered.
+/// Tracks how long the managers have been unavailable, to limit retries.
 #[derive(Debug)]
 pub struct Absence {
     patience: Duration,
@@ -21,15 +22,16 @@ pub struct Absence {
 }
 
 impl Absence {
-    /// One that may last so long.
+    /// Creates a window that allows retries for up to `timeout`.
     pub fn new(patience: Duration) -> Self {
         Self { patience, since: None, told: false }
     }
 
-    /// Returns when they may be asked again: at once after a first failure, then after a moment.
+    /// Waits until the failed request may be retried: immediately after the first failure, and after a short delay
+    /// otherwise.
     ///
     /// # Errors
-    /// What went wrong, if that does not pass by itself or has lasted for too long.
+    /// Returns `status` as an error if it is not transient or the timeout has expired.
     pub async fn bear(&mut self, status: Status) -> Result<()> {
         if !passes(&status) {
             return Err(status.into());
@@ -48,7 +50,7 @@ impl Absence {
         Ok(())
     }
 
-    /// They have answered.
+    /// Resets the window after a successful response.
     pub fn end(&mut self) {
         self.since = None;
         if std::mem::take(&mut self.told) {
@@ -57,8 +59,8 @@ impl Absence {
     }
 }
 
-/// Whether asking again may help: nobody leads just now, an answer has ended without a word (tonic calls that unknown), or the
-/// connection has broken, which leaves its cause in the status.
+/// Returns whether a retry may succeed. That is the case if there is no leader, if the response ended without a status
+/// (`Unknown` in tonic), or if the connection broke (the status then has a source error).
 pub fn passes(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Unknown) || std::error::Error::source(status).is_some()
 }

@@ -1,7 +1,8 @@
-//! The daemon allocates with mimalloc, every other process with the C library's malloc (ADR 43).
+//! Selects the allocator: mimalloc for the daemon, and the C library's malloc for every other process (ADR 43).
 //!
-//! A manager copies parts of its state with every entry, and other threads free them: mimalloc does that faster. A shim does next to
-//! nothing and is there once for each container: it is to have no second heap, and not to begin one.
+//! A manager copies parts of its state for every log entry and frees them on other threads, which is faster with
+//! mimalloc. A shim does very little and runs once per container, so it should neither hold nor initialize a second
+//! heap.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_char, c_int};
@@ -9,44 +10,50 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mimalloc::{Arena, MiMalloc, ReserveOptions};
 
-/// Bytes of address space that the daemon's heap begins with: several times what an idle one is spread over.
+/// The address space reserved for the daemon's initial heap, in bytes. It is several times what an idle daemon uses.
 const FIRST: usize = 128 << 20;
 
-/// Set before anything is allocated, and never again.
+/// Whether this process is the daemon. Set before the first allocation and never changed.
 static IS_DAEMON: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
 static ALLOCATOR: ByProcess = ByProcess;
 
-/// Runs before `main`, before which the standard library allocates already.
+/// Selects the allocator before `main`, because the standard library already allocates before `main` starts.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static CHOOSE: unsafe extern "C" fn(c_int, *const *const c_char) = choose;
 
 unsafe extern "C" {
-    /// What mimalloc runs at the start of every process, unless it is built with `MI_PRIM_HAS_PROCESS_ATTACH` (`.cargo/config.toml`).
+    /// Initializes mimalloc. mimalloc calls this at the start of every process unless it is built with
+    /// `MI_PRIM_HAS_PROCESS_ATTACH` (see `.cargo/config.toml`).
     fn _mi_auto_process_init();
 }
 
+/// Enables mimalloc if the first argument is `daemon`.
+///
 /// # Safety
-/// For glibc to call, which gives the functions of `.init_array` the arguments of `main`.
+/// Only glibc may call this. It passes the arguments of `main` to the functions in `.init_array`.
 unsafe extern "C" fn choose(count: c_int, words: *const *const c_char) {
-    // SAFETY: there are `count` words, each a C string.
+    // SAFETY: `argv` has `argc` entries, and each is a C string.
     if cfg!(target_env = "gnu") && count > 1 && unsafe { CStr::from_ptr(*words.add(1)) } == c"daemon" {
-        // SAFETY: it is meant for this moment, when the process has one thread.
+        // SAFETY: this function is meant to run at process start, while there is only one thread.
         unsafe { _mi_auto_process_init() };
         begin_with_small_pages();
         IS_DAEMON.store(true, Ordering::Relaxed);
     }
 }
 
-/// Where the kernel gives huge pages unasked, as Debian's does, an idle daemon's 9 MiB would take 38. If this fails, that is all that happens.
+/// Reserves the initial heap with transparent huge pages disabled.
+///
+/// If the kernel enables huge pages by default, as Debian's does, an idle daemon would use 38 MiB instead of 9 MiB. A
+/// failure here only costs that memory.
 fn begin_with_small_pages() {
     let Some(arena) = Arena::reserve_from_os(FIRST, ReserveOptions { commit: true, ..ReserveOptions::default() })
     else {
         return;
     };
-    // SAFETY: this advice changes no content, and the area is mapped for good.
+    // SAFETY: `MADV_NOHUGEPAGE` does not change memory contents, and the area is never unmapped.
     unsafe { libc::madvise(arena.area().as_ptr().cast(), arena.area().len(), libc::MADV_NOHUGEPAGE) };
 }
 
@@ -58,10 +65,10 @@ macro_rules! chosen {
     };
 }
 
-// SAFETY: all calls of a process go to the same allocator, as they are.
+// SAFETY: every call in a process is forwarded unchanged to the same allocator.
 unsafe impl GlobalAlloc for ByProcess {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: what the caller promises is all that either asks.
+        // SAFETY: both allocators require only what the caller guarantees.
         unsafe { chosen!(alloc(layout)) }
     }
 
@@ -71,12 +78,12 @@ unsafe impl GlobalAlloc for ByProcess {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: as above; the block is of this one.
+        // SAFETY: as above, and the block came from the selected allocator.
         unsafe { chosen!(realloc(block, layout, size)) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: as above; the block is of this one.
+        // SAFETY: as above, and the block came from the selected allocator.
         unsafe { chosen!(dealloc(block, layout)) }
     }
 }

@@ -1,4 +1,4 @@
-//! Connections from a command to its daemon.
+//! The CLI's connection to a daemon.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,28 +19,28 @@ use crate::daemon::background;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 
-/// Where a daemon answers when nothing else is said.
+/// The default daemon address.
 pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
 
-/// The daemon that commands talk to.
+/// The daemon to connect to, and the connection options.
 #[derive(Debug, Clone)]
 pub struct Host {
-    /// `unix://PATH`, `ssh://[USER@]HOST[:PORT]` or `tcp://HOST[:PORT]`.
+    /// The address: `unix://PATH`, `ssh://[USER@]HOST[:PORT]` or `tcp://HOST[:PORT]`.
     pub address: String,
-    /// Whether the user named it, so that Orca starts none by itself.
+    /// Whether the user specified the daemon. If so, Orca does not start one automatically.
     pub explicit: bool,
-    /// The context that names it.
+    /// The name of the context that the address came from.
     pub context: String,
-    /// The certificates for `tcp://`.
+    /// The TLS certificates for `tcp://` addresses.
     pub identity: Option<Identity>,
-    /// Only look, and tell what would be done.
+    /// Whether to report what would be done instead of making changes.
     pub dry_run: bool,
 }
 
-/// Largest file of certificates or of a key.
+/// The maximum size of a certificate or key file, in bytes.
 const PEM_MAX: u64 = 1 << 20;
 
-/// A file of certificates or with a key.
+/// Reads a PEM file that contains certificates or a key.
 pub fn read_pem(path: &Path) -> Result<String> {
     use std::io::Read;
     let mut text = String::new();
@@ -49,7 +49,7 @@ pub fn read_pem(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Opens the connection that an address means.
+/// Opens a gRPC channel to the daemon's address.
 async fn channel(host: &Host) -> Result<Channel> {
     let endpoint = Endpoint::parse(&host.address)?;
     let Endpoint::Tcp { host: name, port } = &endpoint else {
@@ -68,22 +68,22 @@ async fn channel(host: &Host) -> Result<Channel> {
     Ok(api::remote::connect(name, addresses, identity).await?)
 }
 
-/// A connection to a daemon: its node and, where it is a manager, the cluster's control.
+/// A connection to a daemon's node APIs and, on a manager, the cluster control API.
 #[derive(Debug, Clone)]
 pub struct Client {
-    /// Containers, images, volumes.
+    /// The API for containers, images and volumes.
     pub node: NodeClient<Guarded>,
-    /// Containers' files.
+    /// The API for files in containers.
     pub files: FilesClient<Guarded>,
-    /// The node's networks.
+    /// The API for the node's networks.
     pub networks: NetworksClient<Guarded>,
-    /// Desired state.
+    /// The API for the cluster's desired state.
     pub control: ControlClient<Guarded>,
-    /// Registries, names of images, archives.
+    /// The API for registries, image tags and image archives.
     pub images: ImagesClient<Guarded>,
-    /// The node's part in a cluster.
+    /// The API for the node's cluster membership.
     pub swarm: SwarmClient<Channel>,
-    /// The daemon as a program.
+    /// The API for the daemon process.
     pub daemon: DaemonClient<Guarded>,
     channel: Channel,
     address: String,
@@ -92,7 +92,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to a daemon that runs.
+    /// Connects to a running daemon.
     pub async fn connect(host: &Host) -> Result<Self> {
         let channel = channel(host).await?;
         let guard = Guard { read_only: host.dry_run, node: None };
@@ -102,7 +102,7 @@ impl Client {
             networks: api::client::networks_client(channel.clone(), guard.clone()),
             control: api::client::control_client(channel.clone(), guard.clone()),
             images: api::client::images_client(channel.clone(), guard.clone()),
-            // No dry run has anything to do with it.
+            // Dry runs never use this API, so it needs no read-only check.
             swarm: SwarmClient::new(channel.clone()),
             daemon: api::client::daemon_client(channel.clone(), guard),
             channel,
@@ -112,7 +112,7 @@ impl Client {
         })
     }
 
-    /// The same connection, through which another node of the cluster answers for itself, its containers and their files.
+    /// Returns a client on the same connection whose node-level requests are forwarded to another cluster node.
     pub fn at(&self, node: &str) -> Result<Self> {
         let id = node.parse().map_err(|_| Error::NotFound { kind: "node", name: node.to_owned() })?;
         let guard = Guard { read_only: self.read_only, node: Some(id) };
@@ -127,12 +127,12 @@ impl Client {
         })
     }
 
-    /// The variables of proxies that Docker's `config.json` has for containers of this daemon.
+    /// Returns the proxy environment variables that Docker's `config.json` sets for this daemon's containers.
     pub fn proxies(&self) -> Vec<(String, String)> {
         DockerConfig::read().proxies(&self.address)
     }
 
-    /// Pipes for an exec, if the node that answers is on this machine.
+    /// Fetches pipes for direct exec I/O, if the target node is on this machine.
     pub async fn pipes(&self) -> Option<Offer> {
         match Endpoint::parse(&self.address).ok()? {
             Endpoint::Unix(socket) if self.node_meant.is_none() => Offer::fetch(&socket).await,
@@ -140,12 +140,13 @@ impl Client {
         }
     }
 
-    /// The other node that answers, if any.
+    /// Returns the node that requests are forwarded to, if any.
     pub fn node_meant(&self) -> Option<&str> {
         self.node_meant.as_deref()
     }
 
-    /// Connects; when no daemon answers at the default place, starts one in the background first, but not for a dry run.
+    /// Connects to the daemon. If none is running at the default address, starts one in the background first, except in
+    /// a dry run.
     pub async fn connect_or_start(host: &Host) -> Result<Self> {
         match Self::connect(host).await {
             Err(Error::Connect(api::Error::NoSocket { .. } | api::Error::Refused { .. }))
@@ -159,7 +160,7 @@ impl Client {
     }
 }
 
-/// Passes bytes on between standard input and output and the daemon's socket, until both ends have closed.
+/// Proxies standard input and output to the daemon's socket until both sides have closed.
 pub async fn dial_stdio(host: &Host) -> Result<()> {
     let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
         let instead = "it is run by ssh on the daemon's machine, over its unix:// address".into();

@@ -1,23 +1,23 @@
-//! The wall clock and the time zone of people: UTC.
+//! Reads the wall clock, and parses and formats times. Times are displayed in UTC.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use model::Timestamp;
 
-/// Now.
+/// Returns the current time.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// `2026-11-24 12:38:20 +0000 UTC`, as Docker's listings have it.
+/// Formats a time as in Docker's listings: `2026-11-24 12:38:20 +0000 UTC`.
 pub fn docker_time(at: Timestamp) -> String {
     let text = at.to_rfc3339();
     let seconds = text.split('.').next().unwrap_or(&text);
     format!("{} +0000 UTC", seconds.replacen('T', " ", 1))
 }
 
-/// A moment given by a user: RFC 3339, a date, Unix seconds, or a duration before now (`10m`).
+/// Parses a time given as RFC 3339, a date, Unix seconds, or a duration before `now` (such as `10m`).
 pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(before) = crate::container::flags::duration(text) {
         return Ok(Timestamp(now.0.saturating_sub(i64::try_from(before.as_nanos()).unwrap_or(i64::MAX))));
@@ -46,7 +46,7 @@ fn rfc3339(text: &str) -> Option<Timestamp> {
     let [year, month, day] = numbers(date, '-')?;
     let (time, offset) = zone(time)?;
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
-    // Seconds, and minutes too, may be left out.
+    // Seconds and minutes are optional.
     let [hour, minute, second] = match time.matches(':').count() {
         0 => numbers(time, ':').map(|[hour]| [hour, 0, 0])?,
         1 => numbers(time, ':').map(|[hour, minute]| [hour, minute, 0])?,
@@ -60,7 +60,7 @@ fn rfc3339(text: &str) -> Option<Timestamp> {
     Some(Timestamp(seconds.checked_mul(1_000_000_000)?.checked_add(nanos(fraction)?)?))
 }
 
-/// The time without its zone, and the zone's seconds east of UTC.
+/// Splits a time of day into the local time and the zone's offset in seconds east of UTC.
 fn zone(time: &str) -> Option<(&str, i64)> {
     if let Some(time) = time.strip_suffix(['Z', 'z']) {
         return Some((time, 0));
@@ -83,7 +83,8 @@ fn numbers<const N: usize>(text: &str, separator: char) -> Option<[i64; N]> {
     parts?.try_into().ok()
 }
 
-/// Days since 1970-01-01. Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `days_from_civil`.
+/// Returns the number of days since 1970-01-01. Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms",
+/// `days_from_civil`.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);

@@ -1,4 +1,4 @@
-//! The command line: which words lead where.
+//! Defines the top-level commands and dispatches them.
 
 use std::process::ExitCode;
 
@@ -14,7 +14,7 @@ use crate::{
     network, node, plan, registry, service, stack, surface, swarm, why,
 };
 
-/// A container orchestrator in one binary: Docker's habits, from one laptop to a cluster.
+/// A Docker-compatible container orchestrator in one binary, from a laptop to a cluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "orca",
@@ -24,21 +24,23 @@ use crate::{
     arg_required_else_help = true
 )]
 struct Cli {
-    /// Daemon to talk to: unix://PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST[:PORT]; else ORCA_HOST or DOCKER_HOST
+    /// Daemon to connect to: unix://PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST[:PORT] (default: ORCA_HOST or
+    /// DOCKER_HOST)
     #[arg(short = 'H', long, value_name = "ADDRESS")]
     host: Option<String>,
-    /// Context whose daemon to talk to; else ORCA_CONTEXT or DOCKER_CONTEXT, or that of `orca context use`
+    /// Name of the context to use to connect to the daemon (default: ORCA_CONTEXT, DOCKER_CONTEXT or the context set
+    /// with `orca context use`)
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
-    /// Where contexts, logins and Docker's config.json are; else contexts are in ORCA_CONFIG or ~/.orca, and the rest in
-    /// DOCKER_CONFIG or ~/.docker
+    /// Location of contexts, credentials and Docker's config.json (default: ORCA_CONFIG or ~/.orca for contexts,
+    /// DOCKER_CONFIG or ~/.docker for the rest)
     #[arg(long, value_name = "DIR")]
     config: Option<std::path::PathBuf>,
     #[command(flatten)]
     log: LogArgs,
     #[command(flatten)]
     tls: context::TlsChoice,
-    /// Show the version
+    /// Print version information and quit
     #[arg(short, long, action = clap::ArgAction::Version)]
     version: Option<bool>,
     #[command(subcommand)]
@@ -51,9 +53,9 @@ enum Command {
     Up(Box<Up>),
     /// Stop and remove a Compose application
     Down(Down),
-    /// Work with Compose applications
+    /// Manage Compose applications
     Compose(Box<compose::ComposeArgs>),
-    /// Create and run a container
+    /// Create and run a new container from an image
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Run(Box<container::run::RunArgs>),
@@ -63,64 +65,64 @@ enum Command {
     Create(Box<container::create::CreateArgs>),
     /// List containers
     Ps(container::ps::PsArgs),
-    /// Show a container's output
+    /// Fetch the logs of a container
     Logs(container::logs::LogsArgs),
-    /// Run a program in a container
+    /// Execute a command in a running container
     Exec(container::exec::ExecArgs),
-    /// Join this terminal to a container
+    /// Attach local standard input, output, and error streams to a running container
     Attach(container::attach::AttachArgs),
-    /// Start containers
+    /// Start one or more stopped containers
     Start(container::lifecycle::StartArgs),
-    /// Stop containers
+    /// Stop one or more running containers
     Stop(container::lifecycle::StopArgs),
-    /// Restart containers
+    /// Restart one or more containers
     Restart(container::lifecycle::StopArgs),
-    /// Send containers a signal
+    /// Kill one or more running containers
     Kill(container::lifecycle::KillArgs),
-    /// Freeze all processes of containers
+    /// Pause all processes within one or more containers
     Pause(container::lifecycle::Names),
-    /// Thaw containers
+    /// Unpause all processes within one or more containers
     Unpause(container::lifecycle::Names),
-    /// Change limits of containers
+    /// Update configuration of one or more containers
     Update(container::update::UpdateArgs),
-    /// Give a container another name
+    /// Rename a container
     Rename(container::verbs::RenameArgs),
-    /// Show where a container's ports are published
+    /// List port mappings or a specific mapping for the container
     Port(container::verbs::PortArgs),
-    /// Show what containers use
+    /// Display a live stream of container resource usage statistics
     Stats(container::stats::StatsArgs),
-    /// Show a container's processes
+    /// Display the running processes of a container
     Top(container::verbs::TopArgs),
-    /// Remove containers
+    /// Remove one or more containers
     Rm(container::remove::RemoveArgs),
-    /// Wait for containers to end and print their exit codes
+    /// Block until one or more containers stop, then print their exit codes
     Wait(container::lifecycle::Names),
-    /// Show all about objects of any kind
+    /// Return low-level information on Orca objects
     Inspect(inspect::InspectArgs),
-    /// Copy files between a container and this machine
+    /// Copy files/folders between a container and the local filesystem
     Cp(container::copy::CopyArgs),
-    /// Show what a container has changed of its image's files
+    /// Inspect changes to files or directories on a container's filesystem
     Diff(container::diff::DiffArgs),
-    /// Write a container's files as a tar
+    /// Export a container's filesystem as a tar archive
     Export(container::export::ExportArgs),
-    /// Make an image of a container
+    /// Create a new image from a container's changes
     Commit(container::commit::CommitArgs),
-    /// Work with containers
+    /// Manage containers
     #[command(subcommand)]
     Container(ContainerVerb),
-    /// Make an image from a Dockerfile
+    /// Build an image from a Dockerfile
     Build(Box<build::BuildArgs>),
-    /// Build images, and forget what builds have kept
+    /// Manage builds
     #[command(subcommand)]
     Builder(build::BuilderVerb),
-    /// Build images, and look at what builds have kept
+    /// Build images and manage the build cache
     #[command(subcommand)]
     Buildx(build::BuildxVerb),
     /// List images
     Images(image::ListArgs),
-    /// Make an image from a root file system
+    /// Import the contents from a tarball to create a filesystem image
     Import(image::ImportArgs),
-    /// Load images from an archive
+    /// Load images from a tar archive or standard input
     Load(image::LoadArgs),
     /// Pull an image from a registry
     Pull(registry::PullArgs),
@@ -130,83 +132,83 @@ enum Command {
     Search(registry::SearchArgs),
     /// Log in to a registry
     Login(registry::LoginArgs),
-    /// Log out of a registry
+    /// Log out from a registry
     Logout(registry::LogoutArgs),
-    /// Write images into an archive
+    /// Save one or more images to a tar archive
     Save(image::SaveArgs),
-    /// Give an image another name
+    /// Create a tag that refers to an existing image
     Tag(image::TagArgs),
-    /// Show how an image was made
+    /// Show the history of an image
     History(image::HistoryArgs),
-    /// Remove images
+    /// Remove one or more images
     Rmi(image::RemoveArgs),
-    /// Work with images
+    /// Manage images
     #[command(subcommand)]
     Image(ImageVerb),
-    /// Work with lists of manifests, one a platform, in registries
+    /// Manage image manifests and manifest lists
     #[command(subcommand)]
     Manifest(manifest::ManifestVerb),
-    /// Serve a registry of one's own
+    /// Run a self-hosted image registry
     #[command(subcommand)]
     Registry(registry::RegistryVerb),
-    /// Work with volumes
+    /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeVerb),
-    /// Show what happens on the node
+    /// Get real-time events from the node
     Events(container::events::EventsArgs),
-    /// Work with networks
+    /// Manage networks
     #[command(subcommand, alias = "net")]
     Network(network::Verb),
-    /// Say who may reach published ports
+    /// Manage access to published ports
     #[command(subcommand)]
     Firewall(firewall::Verb),
-    /// Work with the cluster's nodes
+    /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::Verb),
-    /// Work with the cluster's secrets
+    /// Manage cluster secrets
     #[command(subcommand)]
     Secret(contents::SecretVerb),
-    /// Work with the cluster's configs
+    /// Manage cluster configs
     #[command(subcommand)]
     Config(contents::ConfigVerb),
-    /// Tell what a Compose file would change; ends with 2 if anything
+    /// Show the changes that a Compose file would make; exit with code 2 if there are any
     Plan(Box<plan::PlanArgs>),
-    /// Do what a plan says, or nothing if that would be something else by now
+    /// Apply a saved plan, unless the changes it would make are now different
     Apply(plan::ApplyArgs),
-    /// Say in words why a service, task or node is as it is
+    /// Explain the current state of a service, task or node
     Why(why::Args),
-    /// Work with the cluster's services
+    /// Manage cluster services
     #[command(subcommand)]
     Service(service::Verb),
-    /// Work with stacks: Compose files on the whole cluster
+    /// Manage stacks (Compose files deployed to the cluster)
     #[command(subcommand)]
     Stack(stack::Verb),
-    /// Make nodes a cluster
+    /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Verb),
-    /// Work with this node as a whole
+    /// Manage this node
     #[command(subcommand)]
     System(SystemVerb),
     /// Run the daemon, or install it as a service
     Daemon(Box<daemon::DaemonArgs>),
-    /// Give daemons names, and choose one
+    /// Manage contexts (named daemon connections)
     #[command(subcommand)]
     Context(context::ContextVerb),
-    /// Show the node as a whole
+    /// Display system-wide information
     Info(info::InfoArgs),
-    /// Show the versions of the client and the daemon
+    /// Show the client and daemon versions
     Version(info::VersionArgs),
-    /// Write a shell's completion of commands, flags and names
+    /// Generate a shell completion script
     Completion(manual::CompletionArgs),
-    /// Write manual pages into a directory
+    /// Generate man pages in a directory
     #[command(hide = true)]
     Man {
-        /// The directory
+        /// Output directory
         directory: std::path::PathBuf,
     },
 }
 
-/// `orca up`: a project and a verb.
+/// Arguments of `orca up`.
 #[derive(Debug, Args)]
 struct Up {
     #[command(flatten)]
@@ -215,7 +217,7 @@ struct Up {
     up: compose::UpArgs,
 }
 
-/// `orca down`: a project and a verb.
+/// Arguments of `orca down`.
 #[derive(Debug, Args)]
 struct Down {
     #[command(flatten)]
@@ -224,17 +226,17 @@ struct Down {
     down: compose::WithYes<compose::DownArgs>,
 }
 
-/// The whole tree of commands.
+/// Returns the command tree used for parsing, including the Docker compatibility flags.
 pub fn command() -> clap::Command {
     surface::with_idle_flags(surface::with_dockers_manners(plain()))
 }
 
-/// The same as people read it.
+/// Returns the command tree without the Docker compatibility additions, for help and documentation.
 pub fn plain() -> clap::Command {
     Cli::command()
 }
 
-/// Reads the command line, or says what is wrong with it and tells the exit code.
+/// Parses the command line. On failure, prints the error and returns the exit code.
 fn read() -> Result<Cli, u8> {
     let args: Vec<std::ffi::OsString> = std::env::args_os().skip(1).collect();
     let matches = surface::read(command(), &args).map_err(|complaint| {
@@ -256,7 +258,7 @@ fn read() -> Result<Cli, u8> {
     })
 }
 
-/// Reads the command line, runs the command, tells what went wrong.
+/// Parses the command line, runs the command and reports any error.
 pub fn main() -> ExitCode {
     let cli = match read() {
         Ok(cli) => cli,
@@ -267,7 +269,7 @@ pub fn main() -> ExitCode {
         docker_config::choose(directory.clone());
     }
     let choice = Choice { host, context, config, tls, ..Choice::default() }.with_environment();
-    // These need no daemon.
+    // These commands do not connect to a daemon.
     let command = match command {
         Command::Daemon(args) if args.asks() => Command::Daemon(args),
         Command::Daemon(_) if choice.host.is_some() || choice.tls.by_flag() => {
@@ -300,7 +302,7 @@ pub fn main() -> ExitCode {
         Command::Run(_) | Command::Create(_) | Command::Container(ContainerVerb::Run(_) | ContainerVerb::Create(_)) => {
             surface::BAD_FLAG
         }
-        // What they end with otherwise says what became of the services, a job's own code among it.
+        // These commands use the other exit codes to report the outcome of the services, including a job's exit code.
         _ if waits.is_some() => surface::BAD_FLAG,
         _ => 1,
     };
@@ -321,7 +323,7 @@ pub fn main() -> ExitCode {
             }
         }
     });
-    // A read of standard input may still be under way in a thread; nobody waits for it.
+    // A thread may still be blocked reading standard input. Do not wait for it.
     runtime.shutdown_background();
     end(result, default_code)
 }

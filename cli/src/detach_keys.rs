@@ -1,9 +1,10 @@
-//! The keys that let go of a container without ending it. Pure.
+//! The key sequence that detaches from a container without stopping it. Pure.
 
-/// Docker's: ctrl-p, then ctrl-q.
+/// Docker's default detach sequence: ctrl-p, then ctrl-q.
 pub const DEFAULT: &str = "ctrl-p,ctrl-q";
 
-/// Looks for the keys in what is typed. What may be the beginning of them is held back until the next key decides.
+/// A matcher for the detach sequence in terminal input. Input that may be the start of the sequence is buffered until
+/// the next key decides the match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DetachKeys {
     keys: Vec<u8>,
@@ -11,7 +12,8 @@ pub struct DetachKeys {
 }
 
 impl DetachKeys {
-    /// Reads `ctrl-p,ctrl-q`, `a,b`, `ctrl-@`: characters, or `ctrl-` and one of `a-z@[\]^_`. Empty: no keys at all.
+    /// Parses a key sequence such as `ctrl-p,ctrl-q`, `a,b` or `ctrl-@`. Each key is a single character, or `ctrl-`
+    /// followed by one of `a-z@[\]^_`. An empty string disables detaching.
     pub fn parse(text: &str) -> Result<Self, String> {
         let keys: Result<Vec<u8>, String> = match text {
             "" => Ok(Vec::new()),
@@ -20,7 +22,8 @@ impl DetachKeys {
         Ok(Self { keys: keys?, held: Vec::new() })
     }
 
-    /// What of `typed` goes to the container, and whether the keys have been pressed: nothing after them goes.
+    /// Scans `typed` for the detach sequence. Returns the bytes to forward to the container, and whether the sequence
+    /// was completed. Bytes after the sequence are discarded.
     pub fn feed(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {
         if self.keys.is_empty() {
             return (typed.to_vec(), false);
@@ -28,7 +31,7 @@ impl DetachKeys {
         let mut passed = Vec::with_capacity(typed.len());
         for &byte in typed {
             self.held.push(byte);
-            // The longest end of what was typed that may still become the keys stays.
+            // Keep buffering the longest suffix of the input that is a prefix of the sequence.
             let begins = |from: &usize| self.keys.starts_with(&self.held[*from..]);
             let from = (0..self.held.len()).find(begins).unwrap_or(self.held.len());
             passed.extend(self.held.drain(..from));

@@ -1,4 +1,5 @@
-//! Docker's own `config.json`: where it is, and what Orca heeds of it. The logins in it are the affair of [`crate::registry`].
+//! Locates and reads the parts of Docker's `config.json` that Orca supports. Registry credentials are handled by
+//! [`crate::registry`].
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,45 +12,45 @@ use serde::Deserialize;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format};
 
-/// Largest file that is read, in bytes.
+/// The maximum number of bytes read from the file.
 const FILE_MAX: u64 = 4 << 20;
 
-/// What `--config` says.
+/// The directory given with `--config`.
 static GIVEN: OnceLock<PathBuf> = OnceLock::new();
 
-/// The part of the file that is heeded here; the rest is left to those whom it is for.
+/// The settings that this module reads from `config.json`. Other keys are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DockerConfig {
-    /// `--format` of `ps`.
+    /// The default `--format` for `ps`.
     pub ps_format: Option<String>,
-    /// `--format` of `images`.
+    /// The default `--format` for `images`.
     pub images_format: Option<String>,
-    /// `--format` of `volume ls`.
+    /// The default `--format` for `volume ls`.
     pub volumes_format: Option<String>,
-    /// `--format` of `network ls`.
+    /// The default `--format` for `network ls`.
     pub networks_format: Option<String>,
-    /// `--format` of `stats`.
+    /// The default `--format` for `stats`.
     pub stats_format: Option<String>,
-    /// `--format` of `node ls`.
+    /// The default `--format` for `node ls`.
     pub nodes_format: Option<String>,
-    /// `--format` of `service ls` and `stack services`.
+    /// The default `--format` for `service ls` and `stack services`.
     pub services_format: Option<String>,
-    /// `--format` of `service ps`, `stack ps` and `node ps`.
+    /// The default `--format` for `service ps`, `stack ps` and `node ps`.
     pub tasks_format: Option<String>,
-    /// `--format` of `secret ls`.
+    /// The default `--format` for `secret ls`.
     pub secret_format: Option<String>,
-    /// `--format` of `config ls`.
+    /// The default `--format` for `config ls`.
     pub config_format: Option<String>,
-    /// `--detach-keys`.
+    /// The default `--detach-keys`.
     pub detach_keys: Option<String>,
-    /// `--filter` of every prune.
+    /// Additional `--filter` values for every prune command.
     prune_filters: Option<Vec<String>>,
-    /// By the daemon's address, or `default`.
+    /// The proxy settings, keyed by daemon address or `default`.
     proxies: Option<BTreeMap<String, Proxies>>,
 }
 
-/// Proxies for what runs in containers.
+/// The proxy settings to pass to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Proxies {
@@ -60,13 +61,13 @@ struct Proxies {
     all_proxy: Option<String>,
 }
 
-/// Has the file be in the directory of `--config`.
+/// Sets the directory that contains `config.json`, from `--config`.
 pub fn choose(directory: PathBuf) {
-    // A second choice is the first one again.
+    // A second call passes the same directory, so ignoring it is harmless.
     let _ = GIVEN.set(directory);
 }
 
-/// Where Docker's users keep their configuration: `--config`, else `$DOCKER_CONFIG`, else `~/.docker`.
+/// Returns Docker's configuration directory: `--config`, `$DOCKER_CONFIG` or `~/.docker`, in that order of precedence.
 pub fn directory() -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     place(GIVEN.get().cloned(), variable)
@@ -76,7 +77,8 @@ fn place(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<PathBuf>) -> 
     given.or_else(|| variable("DOCKER_CONFIG")).or_else(|| Some(variable("HOME")?.join(".docker")))
 }
 
-/// How a listing is printed: as its command line says, else as the file does, which does not concern a listing of ids alone.
+/// Returns the output format of a list command: `--format` if given, otherwise the default from `config.json`. That
+/// default does not apply with `--quiet`.
 pub fn listing_format(
     given: Option<Format>,
     quiet: bool,
@@ -89,10 +91,12 @@ pub fn listing_format(
     }
 }
 
-/// What a prune heeds: the filters that are given, and those of the file. A file that cannot be read ends it: what was to be spared would go.
+/// Returns the filters for a prune command: those in `given`, plus `pruneFilters` from `config.json`.
 ///
 /// # Errors
-/// [`Error::File`]; [`Error::Flag`] for a filter of the file that the prune does not know, as volumes know no age.
+/// Returns [`Error::File`] if the file cannot be read, because ignoring it could delete objects that its filters
+/// protect. Returns [`Error::Flag`] if the file has a filter that this command does not support, such as `until` for
+/// volumes.
 pub fn prune_filters(given: &[String], by_age: bool) -> Result<Vec<String>> {
     let more = DockerConfig::load()?.further_filters(given);
     for filter in &more {
@@ -109,7 +113,7 @@ pub fn prune_filters(given: &[String], by_age: bool) -> Result<Vec<String>> {
 }
 
 impl DockerConfig {
-    /// The file; one that is broken sets nothing, and that is told.
+    /// Returns the cached configuration. If the file is invalid, prints a warning and uses the defaults.
     pub fn read() -> &'static Self {
         static READ: OnceLock<DockerConfig> = OnceLock::new();
         READ.get_or_init(|| {
@@ -120,7 +124,7 @@ impl DockerConfig {
         })
     }
 
-    /// The file; one that is not there sets nothing.
+    /// Loads the file. A missing file yields the defaults.
     fn load() -> Result<Self> {
         let Some(path) = directory().map(|directory| directory.join("config.json")) else { return Ok(Self::default()) };
         let failed = |source: io::Error| Error::File { action: "read", path: path.clone(), source };
@@ -138,7 +142,7 @@ impl DockerConfig {
         if text.trim_ascii().is_empty() { Ok(Self::default()) } else { serde_json::from_slice(text) }
     }
 
-    /// The filters of the file, without those that the given ones contradict or are in the place of.
+    /// Returns the file's prune filters, except those that `given` duplicates, contradicts or overrides.
     fn further_filters(&self, given: &[String]) -> Vec<String> {
         let is_over = |filter: &String| match filter.split_once('=') {
             Some(("label", label)) => given.contains(&format!("label!={label}")),
@@ -150,7 +154,8 @@ impl DockerConfig {
         own.filter(|filter| !given.contains(filter) && !is_over(filter)).cloned().collect()
     }
 
-    /// The variables that tell programs in containers of proxies, in capitals and not, as either is read by some.
+    /// Returns the proxy environment variables for containers. Each is set in both upper and lower case, because
+    /// programs differ in which they read.
     pub fn proxies(&self, address: &str) -> Vec<(String, String)> {
         let all = self.proxies.as_ref();
         let Some(own) = all.and_then(|all| all.get(address).or_else(|| all.get("default"))) else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! Containers of other nodes: managers lead commands for them to where they are.
+//! Locates containers on other nodes. Managers proxy requests for such a container to its node.
 
 use api::control::{LocateReply, LocateRequest};
 use api::node::InspectContainerRequest;
@@ -8,8 +8,8 @@ use tonic::Code;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// The container of a name, and the connection to its node: one of this node, else one of the cluster's tasks, by the names and ids of
-/// either.
+/// Finds a container and returns a client for its node, along with the name or ID to use there. Searches this node
+/// first, then the cluster's tasks. Accepts the name or ID of a container or a task.
 pub async fn find(client: &Client, name: &str) -> Result<(Client, String)> {
     let mut own = client.clone();
     let request = InspectContainerRequest { container: name.into(), size: false };
@@ -25,7 +25,7 @@ pub async fn find(client: &Client, name: &str) -> Result<(Client, String)> {
             Ok((if node == here { own } else { client.at(&node)? }, container))
         }
         Err(status) if status.code() == Code::NotFound => Err(missing.into()),
-        // A worker, or a manager that cannot tell now.
+        // This node is a worker, or its manager cannot search the cluster right now.
         Err(status) => Err(Error::Daemon {
             message: format!("{} on this node; on others: {}", missing.message(), status.message()),
             code: None,

@@ -1,120 +1,116 @@
-//! What can go wrong in a command, and the exit code that says so.
+//! The CLI's error type and its exit codes.
 
 use std::path::PathBuf;
 
-/// A command's failure, for the person at the terminal.
+/// A command failure, with a message for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The daemon refuses or fails; its words.
+    /// The daemon rejected or failed a request.
     #[error("{message}")]
     Daemon {
-        /// What the daemon says.
+        /// The daemon's error message.
         message: String,
-        /// Exit code that Docker has for this, such as 127 for a program that is not there.
+        /// Docker's exit code for this failure, such as 127 if the command was not found.
         code: Option<u8>,
-        /// There is nothing of the name that was asked for.
+        /// Whether the requested object does not exist.
         missing: bool,
     },
-    /// No connection.
+    /// The connection to the daemon failed.
     #[error(transparent)]
     Connect(#[from] api::Error),
     /// A daemon could not be started in the background.
     #[error("the daemon did not come up: {reason}; its log is {}", log.display())]
     DaemonStart {
-        /// Why.
         reason: String,
-        /// Where it wrote what.
+        /// The path of the daemon's log file.
         log: PathBuf,
     },
-    /// A flag's value cannot be used.
+    /// A flag has an invalid value.
     #[error("invalid value {value:?} for {flag}: {reason}")]
     Flag {
-        /// With its dashes.
+        /// The flag name, including its dashes.
         flag: &'static str,
-        /// As given.
+        /// The value as the user gave it.
         value: String,
-        /// What is expected.
+        /// The reason why the value is invalid, usually naming the expected form.
         reason: String,
     },
-    /// Something that Orca does not do (yet), by name.
+    /// A feature that Orca does not support.
     #[error("{what} is not supported: {instead}")]
     Unsupported {
-        /// The flag, key or value.
+        /// The unsupported flag, key or value.
         what: String,
-        /// What to do instead.
+        /// A suggested alternative.
         instead: String,
     },
-    /// A file of the user's.
+    /// An operation on a local file failed.
     #[error("cannot {action} {}: {source}", path.display())]
     File {
-        /// `read`, `write`, `open`.
+        /// The operation, such as `read`, `write` or `open`.
         action: &'static str,
-        /// Which.
         path: PathBuf,
-        /// The system's reason.
         source: std::io::Error,
     },
-    /// Files that are copied between here and a container.
+    /// Transferring files failed, for example between this machine and a container.
     #[error("{0}")]
     Files(String),
-    /// The terminal or a stream of this process.
+    /// An operation on the terminal or a standard stream failed.
     #[error("cannot {action}: {source}")]
     Terminal {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The system's reason.
         source: std::io::Error,
     },
-    /// The Compose file has errors; each with its place.
+    /// The Compose file is invalid. The message lists each error with its location.
     #[error("{0}")]
     Compose(String),
-    /// The user did not confirm an action, or could not be asked.
+    /// The user declined a confirmation prompt, or no prompt was possible.
     #[error("{0}")]
     Declined(String),
-    /// The application did not come to what was asked for.
+    /// The application did not reach the requested state.
     #[error("{0}")]
     NotConverged(String),
-    /// Services have not come to what was asked for, or not while the command waited.
+    /// Services failed to converge, or did not converge while the command was waiting.
     #[error("{reason}")]
     Unfinished {
-        /// What became of it.
+        /// A description of the outcome.
         reason: String,
-        /// The exit code that says so.
+        /// The exit code for this outcome.
         code: u8,
-        /// The same in a word for programs: a job's container may end with any code.
+        /// The outcome as a machine-readable keyword. The exit code alone is ambiguous, because a job's container may
+        /// exit with any code.
         outcome: &'static str,
     },
-    /// A template of `--format` cannot be read or carried out.
+    /// A `--format` template failed to parse or execute.
     #[error("template parsing error: {source}")]
     Template {
-        /// Why, in Go's words.
+        /// The cause, worded as in Go.
         source: template::Error,
         /// Docker's exit code, which differs between its commands.
         code: u8,
     },
-    /// Nothing of that name.
+    /// No object has the given name.
     #[error("No such {kind}: {name}")]
     NotFound {
-        /// `service`, `container`.
+        /// The kind of object, such as `service` or `container`.
         kind: &'static str,
-        /// As asked for.
+        /// The name as the user gave it.
         name: String,
     },
-    /// Several things were asked for and some failed; each has been told already.
+    /// Some operations in a batch failed. The message lists the failures.
     #[error("{0}")]
     Several(String),
-    /// A registry, or the logins for registries.
+    /// A registry request or a credential lookup failed.
     #[error("{0}")]
     Registry(String),
-    /// Ends the process with this code and no further word: the container's own exit code.
+    /// Exits with this code and prints no message. Used, for example, to pass on a container's exit code.
     #[error("exit code {0}")]
     Exit(u8),
-    /// A process that the daemon consists of could not do its work.
+    /// The daemon or one of its helper processes failed.
     #[error("the daemon cannot {action}: {reason}")]
     Start {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// Why not.
         reason: String,
     },
 }
@@ -130,7 +126,7 @@ impl From<tonic::Status> for Error {
             tonic::Code::Unimplemented => format!("this daemon is of another version: {}", status.message()),
             _ => status.message().to_owned(),
         };
-        // What another node than the one that was asked has answered.
+        // Name the node if the error came from a node other than the one that the client is connected to.
         let message = match status.metadata().get(api::carried::NODE).and_then(|node| node.to_str().ok()) {
             Some(node) => format!("node {node}: {message}"),
             None => message,
@@ -140,17 +136,18 @@ impl From<tonic::Status> for Error {
 }
 
 impl Error {
-    /// Of a listing.
+    /// Creates a template error for a list command (exit code 1).
     pub fn template(source: template::Error) -> Self {
         Self::Template { source, code: 1 }
     }
 
-    /// Of a command that shows one object, and cannot read its template.
+    /// Creates a template parse error for an inspect command (exit code 64).
     pub fn inspect_template(source: template::Error) -> Self {
         Self::Template { source, code: 64 }
     }
 
-    /// The exit code of a command that fails with this; `default` is 125 for the verbs that run a container, else 1.
+    /// Returns the exit code for this error, or `default` if it has none. `default` is 125 for commands that run a
+    /// container, and 1 otherwise.
     pub fn exit_code(&self, default: u8) -> u8 {
         match self {
             Self::Exit(code) | Self::Template { code, .. } | Self::Unfinished { code, .. } => *code,

@@ -1,4 +1,4 @@
-//! `--filter`: what listings leave out. Pure.
+//! The `--filter` conditions of list commands. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,17 @@ use regex::Regex;
 
 use crate::error::{Error, Result};
 
-/// Largest pattern that is compiled, in bytes of its program.
+/// The maximum compiled size of a pattern, in bytes.
 const PATTERN_MAX: usize = 1 << 20;
 
-/// The conditions of a command line: of several values of one key any may hold, and every key must.
+/// A set of `--filter` conditions. Values of the same key are combined with OR, and different keys with AND.
 #[derive(Debug, Default)]
 pub struct Filters {
     given: BTreeMap<String, Vec<(String, Regex)>>,
 }
 
 impl Filters {
-    /// Reads `KEY=VALUE`s; other keys than these are refused.
+    /// Parses `KEY=VALUE` pairs. Rejects keys that are not in `keys`.
     pub fn parse(pairs: &[String], keys: &[&str]) -> Result<Self> {
         let mut filters = Self::default();
         for pair in pairs {
@@ -31,42 +31,42 @@ impl Filters {
         Ok(filters)
     }
 
-    /// A condition more.
+    /// Adds a condition.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), String> {
         let pattern = |text: &str| regex::RegexBuilder::new(text).size_limit(PATTERN_MAX).build();
-        // What is no pattern is looked for as it stands.
+        // Match an invalid regular expression literally.
         let regex = pattern(value).or_else(|_| pattern(&regex::escape(value))).map_err(|error| error.to_string())?;
         self.given.entry(key.to_owned()).or_default().push((value.to_owned(), regex));
         Ok(())
     }
 
-    /// Whether nothing is asked for.
+    /// Returns whether there are no conditions.
     pub fn is_empty(&self) -> bool {
         self.given.is_empty()
     }
 
-    /// Whether there is a condition of this key.
+    /// Returns whether there is a condition for `key`.
     pub fn has(&self, key: &str) -> bool {
         self.given.contains_key(key)
     }
 
-    /// The values of a key.
+    /// Returns the values given for `key`.
     pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.given.get(key).into_iter().flatten().map(|(value, _)| value.as_str())
     }
 
-    /// Whether any value of the key fits, or there is none.
+    /// Returns whether any value of `key` satisfies `predicate`, or `true` if the key was not given.
     pub fn any(&self, key: &str, mut fits: impl FnMut(&str) -> bool) -> bool {
         !self.has(key) || self.values(key).any(&mut fits)
     }
 
-    /// Whether the text has what any value of the key looks for.
+    /// Returns whether `text` equals or matches any pattern given for `key`, or `true` if the key was not given.
     pub fn matches(&self, key: &str, text: &str) -> bool {
         let patterns = self.given.get(key).into_iter().flatten();
         !self.has(key) || patterns.into_iter().any(|(value, regex)| value == text || regex.is_match(text))
     }
 
-    /// Whether every `KEY` or `KEY=VALUE` of the filter `label` is there.
+    /// Returns whether `labels` satisfies every `label=KEY` and `label=KEY=VALUE` condition.
     pub fn fits_labels(&self, labels: &BTreeMap<String, String>) -> bool {
         self.values("label").all(|wanted| match wanted.split_once('=') {
             Some((key, value)) => labels.get(key).is_some_and(|found| found == value),
@@ -74,7 +74,7 @@ impl Filters {
         })
     }
 
-    /// The switch of a key: true or false.
+    /// Parses the last value of `key` as a boolean. Returns `None` if the key was not given.
     pub fn switch(&self, key: &'static str) -> Result<Option<bool>> {
         let read = |value: &str| match value {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -88,7 +88,7 @@ impl Filters {
         self.values(key).last().map(read).transpose()
     }
 
-    /// Refuses values of a key that there are not.
+    /// Validates that every value of `key` is in `allowed`.
     pub fn only(&self, key: &str, known: &[&str]) -> Result<()> {
         match self.values(key).find(|value| !known.contains(value)) {
             None => Ok(()),
@@ -101,7 +101,7 @@ impl Filters {
     }
 }
 
-/// Whether a name fits a pattern of shells, whose `*` and `?` stop at slashes (Go's `path.Match`).
+/// Returns whether `name` matches a shell pattern in which `*` and `?` do not match slashes (Go's `path.Match`).
 pub fn glob(pattern: &str, name: &str) -> bool {
     let mut text = String::from("^");
     let mut chars = pattern.chars();

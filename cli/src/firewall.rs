@@ -1,4 +1,4 @@
-//! `orca firewall allow|deny|ls|rm`: who may reach published ports.
+//! `orca firewall allow|deny|ls|rm`: controls which clients can reach published ports.
 
 use api::control::{GetClusterRequest, SetFirewallRuleRequest};
 use api::swarm::GetSwarmRequest;
@@ -12,31 +12,31 @@ use crate::error::{Error, Result};
 use crate::node;
 use crate::output::format::{self, Format, Listing};
 
-/// What to do with the rules for published ports.
+/// Manage firewall rules for published ports
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Let clients reach published ports; with --port, that port is then closed to all others
+    /// Allow clients to reach published ports; with --port, all other clients are then denied on that port
     Allow(Rule),
-    /// Keep clients from published ports
+    /// Deny clients access to published ports
     Deny(Rule),
-    /// List the rules, the one that decides first
+    /// List firewall rules in order of precedence
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Remove the rule for these clients
+    /// Remove the rule for the given clients
     #[command(alias = "remove")]
     Rm(Rule),
 }
 
-/// The clients and ports that a rule is about.
+/// The clients and ports that a rule applies to
 #[derive(Debug, clap::Args)]
 pub struct Rule {
-    /// Only this published port: PORT[/PROTOCOL]
+    /// Apply only to this published port: PORT[/PROTOCOL]
     #[arg(short, long, value_parser = port)]
     port: Option<(Protocol, u16)>,
-    /// Only at this node; else at all
+    /// Apply only on this node (default: all nodes)
     #[arg(long)]
     node: Option<String>,
-    /// Where they come from: an address, a subnet, or `any`
+    /// Source of the traffic: an IP address, a subnet, or `any`
     #[arg(value_parser = source)]
     source: Source,
 }
@@ -44,12 +44,12 @@ pub struct Rule {
 /// Arguments of `orca firewall ls`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
 
-/// Clients by their addresses; `None`: all.
+/// The source subnet of a rule. `None` matches all addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Source(Option<IpSubnet>);
 
@@ -74,7 +74,7 @@ fn port(text: &str) -> Result<(Protocol, u16), String> {
     protocol.zip(number).ok_or_else(|| "expected PORT or PORT/PROTOCOL, as in 5432 or 53/udp".into())
 }
 
-/// Carries a verb out.
+/// Runs an `orca firewall` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Allow(rule) => set(host, rule, Some(Access::Allow)).await,
@@ -86,7 +86,7 @@ pub async fn run(host: &Host, verb: Verb) -> Result<()> {
 
 async fn set(host: &Host, rule: Rule, access: Option<Access>) -> Result<()> {
     let Rule { port, node, source: Source(source) } = rule;
-    // The first rule may come before the first container.
+    // Start the daemon if needed, because a rule may be added before the first container is created.
     let mut client = Client::connect_or_start(host).await?;
     let node = match node {
         Some(name) => {

@@ -1,6 +1,7 @@
-//! Files from git repositories: `https://HOST/REPOSITORY.git[#REF[:DIRECTORY]]`, for Compose files and for builds.
+//! Fetches Compose files and build contexts from Git repositories: `https://HOST/REPOSITORY.git[#REF[:DIRECTORY]]`.
 //!
-//! The program `git` fetches them and asks nothing. It uses the user's own configuration and keys, unless [`Access`] says otherwise.
+//! Runs the `git` executable non-interactively. Git uses the user's configuration and keys unless [`Access`] restricts
+//! them.
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -12,12 +13,12 @@ use crate::error::{Error, Result};
 use crate::keeper::{GROUP, Keeper};
 use crate::output::table::printable;
 
-/// How long one run of git may take.
+/// The timeout for one git command.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How much of what git prints is kept, in bytes.
+/// The maximum number of bytes of git's output that are captured.
 const OUTPUT_MAX: u64 = 64 << 10;
 
-/// Which of the user's credentials git may use.
+/// The user's credentials that git is allowed to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Access {
     /// SSH keys and the SSH agent.
@@ -27,25 +28,25 @@ pub struct Access {
 }
 
 impl Access {
-    /// For a repository that the user has named.
+    /// Full access, for a repository that the user specified directly.
     pub const USER: Self = Self { ssh: true, http: true };
 }
 
-/// A place in a git repository.
+/// A revision and a path in a remote Git repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitRef {
-    /// What git is to ask.
+    /// The URL of the remote.
     remote: String,
     scheme: &'static str,
-    /// Branch, tag or commit; HEAD if none is said.
+    /// The branch, tag or commit. Defaults to `HEAD`.
     reference: String,
-    /// A directory or file of it.
+    /// A directory or file within the repository.
     inside: PathBuf,
     access: Access,
 }
 
 impl GitRef {
-    /// Reads a reference; `None` if it is none, `Err` if it is one that cannot be meant.
+    /// Parses a Git URL. Returns `None` if `text` is not a Git URL, and `Some(Err(_))` if it is an invalid one.
     pub fn parse(text: &str) -> Option<Result<Self>> {
         let (place, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (place, query) = place.split_once('?').unwrap_or((place, ""));
@@ -57,7 +58,7 @@ impl GitRef {
             let scheme = ["https", "http", "ssh", "git"]
                 .into_iter()
                 .find(|scheme| place.strip_prefix(scheme).is_some_and(|rest| rest.starts_with("://")))?;
-            // Other pages of the web are no repositories.
+            // An HTTP URL is a repository only if it ends in `.git`.
             if scheme.starts_with("http") && !place.ends_with(".git") {
                 return None;
             }
@@ -112,29 +113,29 @@ impl GitRef {
         Ok(Self { access, ..self })
     }
 
-    /// The repository's own name, which a project is called by if nothing else says how.
+    /// Returns the repository's base name, which is the default project name.
     pub fn base(&self) -> &str {
         let end = self.remote.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
         let name = end.strip_suffix(".git").unwrap_or(end);
         if name.is_empty() || name.starts_with('.') { "repository" } else { name }
     }
 
-    /// The directory or file of the repository that is meant; empty: all of it.
+    /// Returns the selected directory or file within the repository. Empty means the whole repository.
     pub fn inside(&self) -> &Path {
         &self.inside
     }
 
-    /// The repository, for messages.
+    /// Returns the remote URL with the password redacted, for use in messages.
     pub fn shown(&self) -> String {
         without_password(&self.remote)
     }
 
-    /// Why nothing comes of it.
+    /// Creates an error that reports a failure to fetch this repository.
     pub fn failed(&self, reason: impl std::fmt::Display) -> Error {
         Error::Files(format!("cannot fetch {}: {reason}", self.shown()))
     }
 
-    /// The commit that the reference means now.
+    /// Resolves the reference to the commit that it currently points to.
     pub fn commit(&self) -> Result<String> {
         if is_commit(&self.reference) {
             return Ok(self.reference.clone());
@@ -142,7 +143,7 @@ impl GitRef {
         if matches!(self.scheme, "http" | "git") {
             eprintln!("WARNING: {} is fetched without encryption: whoever is on the way may change it", self.shown());
         }
-        // With the mark, of a tag that has a message the commit is told too.
+        // The `^{}` suffix also lists the commit that an annotated tag points to.
         let peeled = format!("{}^{{}}", self.reference);
         let args = ["ls-remote", "--exit-code", "--", &self.remote, &self.reference, &peeled];
         let ran = self.git(Path::new("/"), &args)?;
@@ -154,13 +155,13 @@ impl GitRef {
         }
     }
 
-    /// The same, which the reference means from then on.
+    /// Resolves the reference to a commit, and pins it to that commit for later operations.
     pub fn pin(&mut self) -> Result<String> {
         self.reference = self.commit()?;
         Ok(self.reference.clone())
     }
 
-    /// Checks a commit out into an empty directory.
+    /// Checks out a commit into an empty directory.
     pub fn check_out(&self, directory: &Path, commit: &str) -> Result<()> {
         let steps: [&[&str]; 3] = [
             &["init", "--quiet", "--template=", "."],
@@ -176,12 +177,12 @@ impl GitRef {
         Ok(())
     }
 
-    /// With the repositories that it has in itself.
+    /// Checks out the repository's submodules recursively.
     pub fn check_out_submodules(&self, directory: &Path) -> Result<()> {
         if !directory.join(".gitmodules").is_file() {
             return Ok(());
         }
-        // They may be elsewhere, but nowhere on this machine.
+        // Submodules may be on other servers, but must not refer to local paths.
         let ran = self.git(
             directory,
             &[
@@ -200,7 +201,7 @@ impl GitRef {
         if ran.code == Some(0) { Ok(()) } else { Err(self.failed(ran.error)) }
     }
 
-    /// A path in a checkout; no link may lead out of it.
+    /// Verifies that `path` stays inside the checkout after symlinks are resolved.
     pub fn within(&self, checkout: &Path, path: &Path) -> Result<()> {
         match (path.canonicalize(), checkout.canonicalize()) {
             (Ok(real), Ok(root)) if real.starts_with(&root) => Ok(()),
@@ -210,7 +211,7 @@ impl GitRef {
 
     fn git(&self, directory: &Path, args: &[&str]) -> Result<Ran> {
         let mut command = Command::new("git");
-        // Only the protocol that was named, and no programs that a repository or template brings.
+        // Allow only the URL's protocol, and do not run hooks from the repository or a template.
         command.args(["-c", "protocol.allow=never", "-c", &format!("protocol.{}.allow=always", self.scheme)]);
         command.args([
             "-c",
@@ -235,7 +236,7 @@ impl GitRef {
         if !is_set("GIT_SSH") && !is_set("GIT_SSH_COMMAND") {
             command.env("GIT_SSH_COMMAND", "ssh -o ControlMaster=no -o BatchMode=yes");
         }
-        // Its helpers are in its group, which ends if this program does.
+        // Git's helpers join the watchdog's process group, which is terminated if this process exits.
         let keeper =
             Keeper::new(GROUP, "").map_err(|source| Error::File { action: "run", path: "sh".into(), source })?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(keeper.group());
@@ -301,15 +302,15 @@ fn withhold_http_credentials(command: &mut Command) {
     }
 }
 
-/// A run of git that has ended.
+/// The exit code and output of a finished git command.
 struct Ran {
     code: Option<i32>,
     output: String,
     error: String,
 }
 
-/// The commit that a name means among the lines of `git ls-remote`, which also tells of longer names with the same end. As for git,
-/// tags go before branches.
+/// Finds the commit for `name` in the output of `git ls-remote`, which also lists longer refs with the same suffix. As
+/// in git, tags take precedence over branches.
 fn meant(lines: &str, name: &str) -> Option<String> {
     let refs: Vec<(&str, &str)> = lines.lines().filter_map(|line| line.split_once('\t')).collect();
     let names = [format!("{name}^{{}}"), name.to_owned()];
@@ -323,7 +324,7 @@ fn is_commit(text: &str) -> bool {
     text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
 }
 
-/// The address without what is between the user's name and the host.
+/// Returns the URL with its password redacted.
 fn without_password(remote: &str) -> String {
     printable(&image::build::redact_url(remote))
 }

@@ -1,4 +1,4 @@
-//! `orca inspect`: an object of whatever kind has the name.
+//! `orca inspect`: looks up objects of any type by name or ID.
 
 use api::swarm::GetSwarmRequest;
 use api::types::NodeRole;
@@ -13,30 +13,30 @@ use crate::{container, contents, image, network, node, service, volume};
 /// Arguments of `orca inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// How much containers have written
+    /// Display total file sizes if the type is container
     #[arg(short, long)]
     size: bool,
-    /// Only objects of this kind: container, image, network, volume, service, task, node, secret, config
+    /// Only inspect objects of the given type: container, image, network, volume, service, task, node, secret, config
     #[arg(long = "type", value_name = "KIND")]
     kind: Option<String>,
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true)]
     names: Vec<String>,
 }
 
-/// The kinds that every node has, in the order in which a name is looked for.
+/// The object types that every node has, in search order.
 const OF_NODES: [&str; 4] = ["container", "image", "network", "volume"];
 
-/// The kinds that managers have; a name is looked for here after that.
+/// The object types that managers store. They are searched after the local types.
 const OF_MANAGERS: [&str; 5] = ["service", "task", NODE, "secret", "config"];
 
-/// The one of them that a lone node lacks.
+/// The only cluster object type that a standalone node does not have.
 const NODE: &str = "node";
 
-/// Prints an array with one object a name; what is not found is told on standard error.
+/// Prints a JSON array with one object per name. Reports unknown names on stderr.
 pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     let kind = args.kind.as_deref().filter(|kind| !kind.is_empty()).map(known).transpose()?;
     let mut client = Client::connect(host).await?;
@@ -56,7 +56,7 @@ fn known(word: &str) -> Result<&'static str> {
     })
 }
 
-/// What can be asked of managers here: a worker has none to ask.
+/// Returns the cluster object types that can be queried on this node. A worker has none.
 async fn of_managers(client: &mut Client) -> Result<Vec<&'static str>> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     let is_lone = swarm.cluster.is_empty();
@@ -64,14 +64,14 @@ async fn of_managers(client: &mut Client) -> Result<Vec<&'static str>> {
     Ok(OF_MANAGERS.into_iter().filter(|kind| if is_lone { *kind != NODE } else { is_manager }).collect())
 }
 
-/// The first object of any kind that has this name.
+/// Returns the first object of any type that has this name.
 async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<Json> {
     let mut missing = Error::NotFound { kind: "object", name: name.to_owned() };
     for kind in OF_NODES {
         match find(client, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
             Ok(container) if kind == "container" && is_of_task(&container, name) => {}
-            // Its node may be down, and its task known all the same.
+            // The container's node may be down while the managers still know its task.
             Err(error) if kind == "container" => missing = error,
             found => return found,
         }
@@ -85,11 +85,11 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
     Err(missing)
 }
 
-/// Whether a container was found by its task's id: it is the task that is meant then.
+/// Returns whether a container was found by the ID of its task. In that case, the name refers to the task.
 fn is_of_task(container: &Json, name: &str) -> bool {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
     let is_named = text("Name").trim_start_matches('/') == name.trim_start_matches('/');
-    // SERVICE.SLOT is a name of the container, too.
+    // SERVICE.SLOT is also a name of the container.
     !is_named && !text("Id").starts_with(name) && !name.contains('.')
 }
 
@@ -114,7 +114,7 @@ async fn find(client: &mut Client, kind: &'static str, name: &str, args: &Inspec
     }
 }
 
-/// Prints the objects that a function finds by these names, and tells of each that it does not find.
+/// Prints the objects that `find` returns for `names`, and reports each failed lookup on stderr.
 pub async fn each<F>(format: Option<&str>, names: &[String], mut find: F) -> Result<()>
 where
     F: AsyncFnMut(&str) -> Result<Json>,

@@ -1,36 +1,38 @@
-//! What tidies up behind this program, however it ends: a process that waits until nobody holds its standard input any more.
+//! A watchdog process that cleans up after the CLI, however the CLI exits. It waits for EOF on its standard input and
+//! then runs a cleanup command.
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-/// Ends all that is in its process group.
+/// A watchdog script that terminates all processes in the watchdog's process group.
 pub const GROUP: &str = "trap '' TERM; read -r end; kill -TERM 0";
-/// Removes a directory. Who still writes there may need a moment to end.
+/// A watchdog script that removes a directory. It retries once, because a process that is still writing there may need
+/// a moment to exit.
 pub const DIRECTORY: &str = "read -r end; rm -rf -- \"$1\" || { sleep 1; rm -rf -- \"$1\"; }";
 
-/// Such a process. It does its work when this value or this program goes.
+/// A watchdog process. It runs its cleanup when this value is dropped or this process exits.
 #[derive(Debug)]
 pub struct Keeper(pub Child);
 
 impl Keeper {
-    /// Runs a script of the shell, whose `$1` is `argument`, in a process group of its own, which no Ctrl-C reaches.
+    /// Runs a shell script with `argument` as `$1`. The script gets its own process group, so Ctrl-C does not reach it.
     ///
     /// # Errors
-    /// Why there is no shell.
+    /// Fails if `/bin/sh` cannot be started.
     pub fn new(script: &str, argument: impl AsRef<OsStr>) -> io::Result<Keeper> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", script, "sh"]).arg(argument).process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Keeper)
     }
 
-    /// Its process group, for others to be in.
+    /// Returns the watchdog's process group ID, which other processes can join.
     pub fn group(&self) -> i32 {
         i32::try_from(self.0.id()).unwrap_or_default()
     }
 
-    /// Ends it without its work.
+    /// Kills the watchdog without running its cleanup.
     pub fn dismiss(mut self) {
         let _ = self.0.kill();
     }

@@ -1,10 +1,11 @@
-//! Flags that say where output goes.
+//! Parses the `--log-driver` and `--log-opt` flags.
 
 use model::{LogConfig, LogDriver};
 
 use crate::error::{Error, Result};
 
-/// `--log-driver` and `--log-opt`, each option checked; what they mean together is known with the daemon's own.
+/// Parses `--log-driver` and `--log-opt`, and validates each option. Their combination can only be validated after
+/// merging with the daemon's defaults.
 pub fn config(driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
     let invalid = |flag, value: &str, reason: String| Error::Flag { flag, value: value.into(), reason };
     let driver = match driver {

@@ -1,13 +1,13 @@
-//! The `orca` binary: Docker's verbs for people, the daemon, and the hidden processes that the daemon consists of.
+//! The `orca` binary: the Docker-compatible CLI, the daemon, and the daemon's hidden helper processes.
 //!
-//! - `container/ image/ registry/ volume/ compose/ system` are verbs, each a conversation with a daemon through [`client`]
-//! - [`daemon`] composes a node: agent and manager, joined only by their API
-//! - `allocator` chooses the heap of each kind of process
-//! - [`surface`] is Docker's whole command line, and why some of it is not here
-//! - [`template`] is Go's `text/template`, for `--format`
-//! - [`demo`] is what runs inside the image `orca/demo`
+//! - `container/ image/ registry/ volume/ compose/ system` implement commands, which call a daemon through [`client`]
+//! - [`daemon`] assembles a node from an agent and a manager, which communicate only through their API
+//! - `allocator` selects the memory allocator for each kind of process
+//! - [`surface`] lists Docker's full command line, with the reason for each unsupported part
+//! - [`template`] implements Go's `text/template` for `--format`
+//! - [`demo`] is the program that runs in the `orca/demo` image
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-// `orca info` is one large JSON object.
+// The JSON literal in `orca info` exceeds the default macro recursion limit.
 #![recursion_limit = "256"]
 
 /// Replaces std's macro: escapes control characters, and does not panic if standard error is closed.
@@ -71,13 +71,14 @@ fn main() -> ExitCode {
     }));
     let mut args = std::env::args_os();
     let _program = args.next();
-    // These begin before there is any thread or runtime: a shim must have one thread only.
+    // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.
     match args.next().as_deref().and_then(|word| word.to_str()) {
         Some("shim") => shim::main(args),
         Some("init") => shim::init_main(args),
         Some("env") => shim::env_main(args),
         Some("netd") => {
-            // To its log in the run directory, which boringtun would fill with a nameless line for each try at a silent peer.
+            // netd logs to a file in the run directory. Silence boringtun, which would log every retry to an
+            // unresponsive peer without naming the peer.
             let filter = Targets::new().with_default(LevelFilter::WARN).with_target("boringtun", LevelFilter::OFF);
             verbosity::begin(filter, false);
             net::netd::main(args)

@@ -1,4 +1,5 @@
-//! Docker's management commands: verbs by the kind of object that they are for. Most of them are commands of their own too.
+//! Docker's management commands, which group subcommands by object type. Most of the subcommands are also top-level
+//! commands.
 
 use clap::Subcommand;
 
@@ -6,138 +7,138 @@ use crate::client::{self, Host};
 use crate::error::Result;
 use crate::{build, container, image, info, registry, system, volume};
 
-/// What to do with containers.
+/// Manage containers
 #[derive(Debug, Subcommand)]
 pub enum ContainerVerb {
-    /// Create and run a container
+    /// Create and run a new container from an image
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca container run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Run(Box<container::run::RunArgs>),
-    /// Create a container without starting it
+    /// Create a new container without starting it
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca container create [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Create(Box<container::create::CreateArgs>),
     /// List containers
     #[command(alias = "ps", alias = "list")]
     Ls(container::ps::PsArgs),
-    /// Show a container's output
+    /// Fetch the logs of a container
     Logs(container::logs::LogsArgs),
-    /// Run a program in a container
+    /// Execute a command in a running container
     Exec(container::exec::ExecArgs),
-    /// Join this terminal to a container
+    /// Attach local standard input, output, and error streams to a running container
     Attach(container::attach::AttachArgs),
-    /// Remove containers that do not run
+    /// Remove all stopped containers
     Prune(container::prune::PruneArgs),
-    /// Start containers
+    /// Start one or more stopped containers
     Start(container::lifecycle::StartArgs),
-    /// Stop containers
+    /// Stop one or more running containers
     Stop(container::lifecycle::StopArgs),
-    /// Restart containers
+    /// Restart one or more containers
     Restart(container::lifecycle::StopArgs),
-    /// Send containers a signal
+    /// Kill one or more running containers, or send them a signal
     Kill(container::lifecycle::KillArgs),
-    /// Freeze all processes of containers
+    /// Pause all processes within one or more containers
     Pause(container::lifecycle::Names),
-    /// Thaw containers
+    /// Unpause all processes within one or more containers
     Unpause(container::lifecycle::Names),
-    /// Change limits of containers
+    /// Update the resource limits or restart policy of one or more containers
     Update(container::update::UpdateArgs),
-    /// Give a container another name
+    /// Rename a container
     Rename(container::verbs::RenameArgs),
-    /// Show where a container's ports are published
+    /// List port mappings or a specific mapping for the container
     Port(container::verbs::PortArgs),
-    /// Show what containers use
+    /// Display a live stream of container resource usage statistics
     Stats(container::stats::StatsArgs),
-    /// Show a container's processes
+    /// Display the running processes of a container
     Top(container::verbs::TopArgs),
-    /// Remove containers
+    /// Remove one or more containers
     #[command(alias = "remove")]
     Rm(container::remove::RemoveArgs),
-    /// Wait for containers to end and print their exit codes
+    /// Block until one or more containers stop, then print their exit codes
     Wait(container::lifecycle::Names),
-    /// Show all about containers
+    /// Display detailed information on one or more containers
     Inspect(container::inspect::InspectArgs),
-    /// Copy files between a container and this machine
+    /// Copy files/folders between a container and the local filesystem
     Cp(container::copy::CopyArgs),
-    /// Show what a container has changed of its image's files
+    /// Inspect changes to files or directories on a container's filesystem
     Diff(container::diff::DiffArgs),
-    /// Write a container's files as a tar
+    /// Export a container's filesystem as a tar archive
     Export(container::export::ExportArgs),
-    /// Make an image of a container
+    /// Create a new image from a container's changes
     Commit(container::commit::CommitArgs),
 }
 
-/// What to do with images.
+/// Manage images
 #[derive(Debug, Subcommand)]
 pub enum ImageVerb {
-    /// Make an image from a Dockerfile
+    /// Build an image from a Dockerfile
     Build(Box<build::BuildArgs>),
-    /// Make an image from a root file system
+    /// Import the contents from a tarball to create a filesystem image
     Import(image::ImportArgs),
-    /// Load images from an archive
+    /// Load images from a tar archive or STDIN
     Load(image::LoadArgs),
     /// List images
     #[command(alias = "list")]
     Ls(image::ListArgs),
-    /// Show all about images
+    /// Display detailed information on one or more images
     Inspect(image::InspectArgs),
-    /// Pull an image from a registry
+    /// Download an image from a registry
     Pull(registry::PullArgs),
-    /// Push an image to a registry
+    /// Upload an image to a registry
     Push(registry::PushArgs),
-    /// Copy an image between registries, the node, directories and archives, with all of its platforms
+    /// Copy an image with all its platforms between registries, nodes, directories and archives
     #[command(after_help = image::COPY_EXAMPLES)]
     Copy(image::CopyArgs),
-    /// Write images into an archive
+    /// Save one or more images to a tar archive (streamed to STDOUT by default)
     Save(image::SaveArgs),
-    /// Give an image another name
+    /// Create a tag that refers to an existing image
     Tag(image::TagArgs),
-    /// Show how an image was made
+    /// Show the history of an image
     History(image::HistoryArgs),
-    /// Remove images
+    /// Remove one or more images
     #[command(alias = "remove")]
     Rm(image::RemoveArgs),
-    /// Remove images that nothing needs
+    /// Remove unused images
     Prune(image::PruneArgs),
 }
 
-/// What to do with volumes.
+/// Manage volumes
 #[derive(Debug, Subcommand)]
 pub enum VolumeVerb {
     /// List volumes
     #[command(alias = "list")]
     Ls(volume::ListArgs),
-    /// Make a volume
+    /// Create a volume
     Create(volume::CreateArgs),
-    /// Show all about volumes
+    /// Display detailed information on one or more volumes
     Inspect(volume::InspectArgs),
-    /// Remove volumes
+    /// Remove one or more volumes
     #[command(alias = "remove")]
     Rm(volume::RemoveArgs),
-    /// Remove volumes that no container uses
+    /// Remove unused local volumes
     Prune(volume::PruneArgs),
 }
 
-/// What to do with the node as a whole.
+/// Manage the node
 #[derive(Debug, Subcommand)]
 pub enum SystemVerb {
-    /// List who changed what in the cluster
+    /// Show the audit log of changes to the cluster
     Audit(system::AuditArgs),
-    /// Show how much disk images, containers and volumes use
+    /// Show disk usage of images, containers and volumes
     Df(info::UsageArgs),
-    /// Connect standard input and output with the daemon, for ssh:// addresses
+    /// Proxy the stdio stream to the daemon connection (used for ssh:// addresses)
     DialStdio,
-    /// Show the node as a whole
+    /// Display system-wide information
     Info(info::InfoArgs),
-    /// Show what happens on the node
+    /// Get real time events from the node
     Events(container::events::EventsArgs),
-    /// Remove what nobody uses: containers, networks, images, and with --volumes volumes
+    /// Remove unused containers, networks and images, and with --volumes also unused volumes
     Prune(system::PruneArgs),
-    /// Remove every container, network, volume and image of this node, and end its daemon
+    /// Remove all containers, networks, volumes and images on this node, then stop the daemon
     Reset(system::ResetArgs),
 }
 
-/// Carries a verb out.
+/// Runs an `orca container` subcommand.
 pub async fn run_container(host: &Host, verb: ContainerVerb) -> Result<()> {
     match verb {
         ContainerVerb::Run(args) => container::run::run(host, *args).await,
@@ -168,7 +169,7 @@ pub async fn run_container(host: &Host, verb: ContainerVerb) -> Result<()> {
     }
 }
 
-/// Carries a verb out.
+/// Runs an `orca image` subcommand.
 pub async fn run_image(host: &Host, verb: ImageVerb) -> Result<()> {
     match verb {
         ImageVerb::Build(args) => build::build(host, *args).await,
@@ -187,7 +188,7 @@ pub async fn run_image(host: &Host, verb: ImageVerb) -> Result<()> {
     }
 }
 
-/// Carries a verb out.
+/// Runs an `orca volume` subcommand.
 pub async fn run_volume(host: &Host, verb: VolumeVerb) -> Result<()> {
     match verb {
         VolumeVerb::Ls(args) => volume::list(host, args).await,
@@ -198,7 +199,7 @@ pub async fn run_volume(host: &Host, verb: VolumeVerb) -> Result<()> {
     }
 }
 
-/// Carries a verb out.
+/// Runs an `orca system` subcommand.
 pub async fn run_system(host: &Host, verb: SystemVerb) -> Result<()> {
     match verb {
         SystemVerb::Audit(args) => system::audit(host, args).await,

@@ -1,4 +1,4 @@
-//! Completions for shells, and manual pages.
+//! Generates shell completion scripts and man pages.
 
 use std::path::Path;
 
@@ -12,21 +12,21 @@ use crate::output::format;
 /// Arguments of `orca completion`.
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
-    /// The command that is completed: docker, after `alias docker=orca`
+    /// Name of the command to complete, such as docker after `alias docker=orca`
     #[arg(long, value_name = "COMMAND", default_value = "orca", value_parser = name)]
     name: String,
-    /// bash, elvish, fish, powershell or zsh
+    /// Shell to generate the script for: bash, elvish, fish, powershell or zsh
     shell: Shell,
 }
 
-/// What a script can hold as the name of a command.
+/// Validates that a command name is safe to embed in a shell script.
 fn name(text: &str) -> Result<String, String> {
     let fine = text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
     if fine { Ok(text.to_owned()) } else { Err("expected a command's name, such as docker".into()) }
 }
 
-/// Writes a shell's completion to standard output.
+/// Writes the completion script for a shell to standard output.
 pub fn completion(args: &CompletionArgs) -> Result<()> {
     format::write(&script(args.shell, &args.name))
 }
@@ -36,7 +36,7 @@ fn script(shell: Shell, name: &str) -> String {
         Shell::Bash => include_str!("surface/shells/bash"),
         Shell::Fish => include_str!("surface/shells/fish"),
         Shell::Zsh => include_str!("surface/shells/zsh"),
-        // These know commands and flags, and no names.
+        // The other shells get a static script, which completes commands and flags but not object names.
         _ => "",
     };
     if !asking.is_empty() {
@@ -47,7 +47,7 @@ fn script(shell: Shell, name: &str) -> String {
     String::from_utf8_lossy(&script).into_owned()
 }
 
-/// Writes a page for every command.
+/// Writes a man page for every command into `directory`.
 pub fn pages(directory: &Path) -> Result<()> {
     let error = |source| Error::File { action: "write manual pages into", path: directory.into(), source };
     std::fs::create_dir_all(directory).map_err(error)?;

@@ -1,4 +1,4 @@
-//! Carries standard input, output, size and signals between this terminal and a container.
+//! Proxies standard input, output, terminal size and signals between the CLI and a container.
 
 use std::fs::File;
 use std::io::Write;
@@ -21,33 +21,33 @@ use crate::detach_keys::DetachKeys;
 use crate::error::{Error, Result};
 use crate::terminal::{self, RawMode};
 
-/// What goes to the container.
+/// A message from the CLI to the container.
 #[derive(Debug)]
 pub enum Input {
-    /// Bytes of standard input.
+    /// Data from standard input.
     Stdin(Bytes),
-    /// Standard input has ended.
+    /// Standard input has reached end of file.
     CloseStdin,
-    /// The terminal has a new size.
+    /// The terminal was resized.
     Resize(TerminalSize),
-    /// A signal that this process got, by its number.
+    /// The number of a signal that the CLI received.
     Signal(i32),
 }
 
-/// How a terminal is joined to a container.
+/// Options for attaching to a container.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Pass standard input on.
+    /// Whether to forward standard input.
     pub stdin: bool,
-    /// Show standard output.
+    /// Whether to print standard output.
     pub stdout: bool,
-    /// Show standard error.
+    /// Whether to print standard error.
     pub stderr: bool,
-    /// The container has a terminal: raw mode, and size changes are passed on.
+    /// Whether the container has a TTY. If so, the terminal is put into raw mode and resizes are forwarded.
     pub tty: bool,
-    /// Pass signals on.
+    /// Whether to forward signals.
     pub signals: bool,
-    /// Keys of a terminal that let go.
+    /// The key sequence that detaches from the container.
     pub detach: Option<DetachKeys>,
 }
 
@@ -57,26 +57,28 @@ impl Default for Options {
     }
 }
 
-/// How a stream ended.
+/// The way in which an attach session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// The process ended with this code.
+    /// The process exited with this code.
     Exited(i32),
-    /// The output ended, and the code has to be asked for.
+    /// The output ended without an exit code, so the caller has to query it.
     OutputEnded,
-    /// The user pressed the keys that let go.
+    /// The user typed the detach key sequence.
     Detached,
 }
 
-/// So many requests to end are passed on to a process that heeds none of them: the last one ends this one, as in Docker.
+/// The number of SIGINTs or SIGTERMs after which the CLI exits even though the container's process is still running.
+/// Same as in Docker.
 const ENOUGH: u8 = 3;
-/// Bytes of one message from standard input.
+/// Maximum size of one standard input message, in bytes.
 const CHUNK: usize = 256 * 1024;
-/// What a pipe that takes the output is made to hold, as far as everybody may (pipe(7)): as long as a write waits for who reads it,
-/// nothing goes to the container either.
+/// The capacity to request for an output pipe, which is the unprivileged maximum (pipe(7)). A large pipe matters
+/// because no input is forwarded while a write blocks on the reader.
 const PIPE_SIZE: usize = 1 << 20;
 
-/// Copies what comes to standard output and error until it ends, and feeds `inputs` meanwhile. `pipes`: for input and output that go past the daemon.
+/// Copies the container's output to standard output and standard error until it ends, and sends input to `inputs` in
+/// the meantime. If `pipes` is given, input and output use them to bypass the daemon.
 pub async fn join<T: From<Input> + Send + 'static>(
     outputs: Streaming<StreamOutput>,
     inputs: mpsc::Sender<T>,
@@ -101,7 +103,7 @@ pub async fn join<T: From<Input> + Send + 'static>(
     let _signals = options.signals.then(|| feed_signals(&inputs, &request, options.tty));
     let mut asked = 0;
     let mut shown = std::pin::pin!(Sink::open(options.stdout, options.stderr)?.show(first, outputs));
-    // Held here, so that the container's input ends only when `feed_stdin` says so.
+    // Keep the sender alive, so that the container's input is only closed when `feed_stdin` closes it.
     let _inputs = inputs;
     let end = loop {
         tokio::select! {
@@ -122,17 +124,19 @@ pub async fn join<T: From<Input> + Send + 'static>(
     Ok(end)
 }
 
-/// Has the allocator keep what messages have been in: given back to the kernel, each page of the next one would be a fault.
+/// Makes the allocator retain freed message buffers. If they were returned to the kernel, every page of the next
+/// message would cause a page fault.
 fn keep_buffers() {
     const KEPT: libc::c_int = 16 << 20;
-    // SAFETY: mallopt(3) takes numbers, and sets them under the allocator's lock.
+    // SAFETY: mallopt(3) only takes integers, and sets them under the allocator's lock.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, KEPT);
         libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT);
     }
 }
 
-/// Where output goes. Written to directly: what stands between costs a copy of everything.
+/// The destinations of the container's output. They are written to directly, because any buffering layer would copy all
+/// data.
 struct Sink {
     stdout: Option<File>,
     stderr: Option<File>,
@@ -143,7 +147,7 @@ impl Sink {
         let error = |source| Error::Terminal { action: "open the output", source };
         let file = |fd: BorrowedFd<'_>| -> Result<File> {
             let file = fd.try_clone_to_owned().map(File::from).map_err(error)?;
-            // What is no pipe has no such size. Without the right to a larger one it stays as it is.
+            // Only pipes have a size. If enlarging one is not permitted, it keeps its current size.
             if fcntl_getpipe_size(&file).is_ok_and(|size| size < PIPE_SIZE) {
                 let _ = fcntl_setpipe_size(&file, PIPE_SIZE);
             }
@@ -174,8 +178,8 @@ impl Sink {
     }
 }
 
-/// A thread of its own reads: a blocking read of a terminal cannot be given up, and must not hold the runtime's end. What it reads goes
-/// on only while somebody is joined to the container.
+/// Forwards standard input from a dedicated thread. A blocking terminal read cannot be cancelled and must not delay the
+/// runtime's shutdown. Input is only forwarded while the session is attached.
 fn feed_stdin<T: From<Input> + Send + 'static>(
     inputs: mpsc::WeakSender<T>,
     detach: Option<(DetachKeys, mpsc::Sender<()>)>,
@@ -204,29 +208,30 @@ fn feed_stdin<T: From<Input> + Send + 'static>(
     });
 }
 
-/// As [`feed_stdin`], into the process's own pipe. Copied: by splice(2) it would get a file's pages, and see what is written there later.
+/// Like [`feed_stdin`], but writes directly to the process's stdin pipe. The data is copied, because splice(2) would
+/// share a file's pages and expose later writes to that file.
 fn feed_pipe<T: Send + 'static>(joined: mpsc::WeakSender<T>, mut pipe: File) {
     std::thread::spawn(move || {
         let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
         while let Some(chunk) = read_some(&stdin).filter(|_| joined.strong_count() > 0) {
             if chunk.len() >= CHUNK / 4 {
-                // Without the right to, it stays as it is.
+                // If resizing is not permitted, the pipe keeps its current size.
                 let _ = fcntl_setpipe_size(&pipe, CHUNK);
             }
-            // What the process does not want is dropped, and who writes it is not held up.
+            // Discard input that the process no longer reads, so that the writer is not blocked.
             let _ = pipe.write_all(&chunk);
         }
     });
 }
 
-/// What there is to read, at most [`CHUNK`] bytes; `None` at the end.
+/// Reads the available data, up to [`CHUNK`] bytes. Returns `None` at end of file or on error.
 fn read_some(file: &File) -> Option<Bytes> {
-    // Not cleared before: that would cost as much as the reading.
+    // The buffer is not zeroed, because that would cost as much as the read.
     let mut buffer = Vec::with_capacity(CHUNK);
     blocking::transfer(file, PollFlags::IN, || read(file, spare_capacity(&mut buffer)))
         .ok()
         .filter(|length| *length > 0)?;
-    // A key that is typed is not worth so large a piece of memory.
+    // Do not hold on to a large buffer for a small read such as a keystroke.
     if buffer.len() < CHUNK / 4 {
         buffer.shrink_to_fit();
     }
@@ -247,8 +252,8 @@ async fn feed_sizes<T: From<Input>>(inputs: mpsc::Sender<T>) {
     }
 }
 
-/// What concerns this process alone: its faults and limits, children, pipes and terminal. Docker passes the size of the terminal on,
-/// by which some servers end.
+/// Signals that are not forwarded, because they concern only the CLI's own faults, limits, children, pipes and
+/// terminal. Docker forwards SIGWINCH, which makes some servers exit.
 const OWN_SIGNALS: [i32; 14] = [
     libc::SIGTRAP,
     libc::SIGABRT,
@@ -266,14 +271,14 @@ const OWN_SIGNALS: [i32; 14] = [
     libc::SIGTTOU,
 ];
 
-/// The signals that are passed on, as far as they can be caught; not the one that says that the terminal has gone: who closes it lets
-/// go of the container.
+/// Returns the signals to forward, if they can be caught. With a TTY, SIGHUP is excluded, because closing the terminal
+/// should only detach from the container.
 fn passed_on(tty: bool) -> impl Iterator<Item = i32> {
     let all = (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
     all.filter(move |number| !OWN_SIGNALS.contains(number) && (!tty || *number != libc::SIGHUP))
 }
 
-/// Passes signals on from now on, until this is dropped; tells of each that asks to end.
+/// Forwards signals until the returned set is dropped. Each SIGINT or SIGTERM is also reported on `request`.
 fn feed_signals<T: From<Input> + Send + 'static>(
     inputs: &mpsc::Sender<T>,
     request: &mpsc::Sender<()>,
@@ -286,7 +291,7 @@ fn feed_signals<T: From<Input> + Send + 'static>(
         tasks.spawn(async move {
             while signals.recv().await.is_some() {
                 if [libc::SIGINT, libc::SIGTERM].contains(&number) {
-                    // Who has not counted the last ones yet has enough to count.
+                    // If the channel is full, it already holds enough signals to force an exit.
                     let _ = request.try_send(());
                 }
                 if inputs.send(Input::Signal(number).into()).await.is_err() {
@@ -324,7 +329,7 @@ impl From<Input> for api::node::ExecInput {
     }
 }
 
-/// The chunks of a file or of standard input, for uploads.
+/// Reads the next chunk of an upload from a file or standard input. Returns `None` at end of file.
 pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) -> std::io::Result<Option<Vec<u8>>> {
     let mut chunk = vec![0; 256 * 1024];
     let length = reader.read(&mut chunk).await?;

@@ -1,4 +1,4 @@
-//! The terminal of this process: raw mode, size, who it is.
+//! Terminal handling for the CLI: TTY detection, size, raw mode and prompts.
 
 use std::io::IsTerminal;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -10,51 +10,51 @@ use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 
-/// Whether standard input is a terminal.
+/// Returns whether standard input is a terminal.
 pub fn stdin_is_terminal() -> bool {
     std::io::stdin().is_terminal()
 }
 
-/// Whether standard output is a terminal.
+/// Returns whether standard output is a terminal.
 pub fn stdout_is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
-/// Whether standard error, where progress goes, is a terminal.
+/// Returns whether standard error, which receives progress output, is a terminal.
 pub fn stderr_is_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
-/// Rows and columns of the terminal, if there is one.
+/// Returns the rows and columns of the terminal, if there is one.
 pub fn size() -> Option<api::node::TerminalSize> {
     let size = termios::tcgetwinsize(std::io::stdout()).or_else(|_| termios::tcgetwinsize(std::io::stdin())).ok()?;
     Some(api::node::TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() })
 }
 
-/// Refuses a container's terminal without one at this end.
+/// Fails if standard input is not a terminal, which attaching to a container's TTY requires.
 pub fn check_input() -> Result<()> {
     if stdin_is_terminal() {
         return Ok(());
     }
-    // The first words are Docker's, by which people look for help.
+    // The message starts with Docker's wording, because users search for it.
     let reason = "the input device is not a TTY: leave out -t, or run the command in a terminal";
     Err(Error::Terminal { action: "join it to the container's", source: std::io::Error::other(reason) })
 }
 
-/// The keys that let go of a container: those of the flag, of Docker's configuration file, or Docker's own.
+/// Returns the detach key sequence from the flag, from Docker's configuration file, or Docker's default, in that order.
 pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
     let configured = || DockerConfig::read().detach_keys.as_deref().filter(|keys| !keys.is_empty());
     let text = flag.or_else(configured).unwrap_or(detach_keys::DEFAULT);
     DetachKeys::parse(text).map_err(|reason| Error::Flag { flag: "--detach-keys", value: text.into(), reason })
 }
 
-/// Asks a question on standard output, as Docker does; no answer is a no.
+/// Prompts for confirmation on standard output, as Docker does. The default answer is no.
 pub fn confirm(question: &str) -> Result<bool> {
     SafeText::new(question).push(" [y/N] ").print().map_err(confirmation_failed)?;
     read_confirmation()
 }
 
-/// Asks a question on standard error, for commands whose standard output is data. No answer means no.
+/// Prompts for confirmation on standard error, for commands whose standard output is data. The default answer is no.
 pub fn confirm_on_stderr(question: &str) -> Result<bool> {
     SafeText::new(question).push(" [y/N] ").eprint();
     read_confirmation()
@@ -70,7 +70,8 @@ fn read_confirmation() -> Result<bool> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// Asks whether what `kind` prunes (`container`, `system`) may go: a word on it, or a list with a line for each.
+/// Prompts for confirmation of a prune, and fails if the user declines. `kind` names the command, such as `container`
+/// or `system`. `what` describes the objects to remove, as a phrase or as a list that starts with a newline.
 pub fn confirm_pruning(kind: &str, what: &str, filters: &[String]) -> Result<()> {
     let is_list = what.starts_with('\n');
     let mut question = format!("WARNING! This will remove{}{what}\n", if is_list { ":" } else { " " });
@@ -85,7 +86,7 @@ pub fn confirm_pruning(kind: &str, what: &str, filters: &[String]) -> Result<()>
     if confirm(&question)? { Ok(()) } else { Err(Error::NotConverged(format!("{kind} prune has been cancelled"))) }
 }
 
-/// While it lives, the terminal passes every key on; dropping it gives the terminal back as it was.
+/// A guard that keeps the terminal in raw mode. Dropping it restores the previous settings.
 #[derive(Debug)]
 pub struct RawMode {
     before: Termios,
@@ -111,14 +112,14 @@ impl Drop for RawMode {
     }
 }
 
-/// While it lives, what is typed is not shown; dropping it gives the terminal back as it was.
+/// A guard that keeps terminal echo disabled. Dropping it restores the previous settings.
 #[derive(Debug)]
 pub struct HiddenInput {
     before: Termios,
 }
 
 impl HiddenInput {
-    /// Turns the echo off (termios(3)).
+    /// Disables echo on standard input (termios(3)).
     pub fn enter() -> Result<Self> {
         let error = |error: rustix::io::Errno| Error::Terminal { action: "hide what is typed", source: error.into() };
         let stdin = std::io::stdin();

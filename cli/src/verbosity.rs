@@ -1,4 +1,4 @@
-//! What processes tell of their own doings, on standard error: commands with `--debug` and `--log-level`, the daemon by its `--log`.
+//! Sets up logging to standard error. CLI commands use `--debug` and `--log-level`, and the daemon uses `--log`.
 
 use clap::Args;
 use tracing_subscriber::field::RecordFields;
@@ -12,24 +12,24 @@ use crate::output::manner;
 use crate::output::safe::SafeText;
 use crate::terminal;
 
-/// How much is told; nothing unless it is asked for.
+/// The logging flags of the CLI. Nothing is logged by default.
 #[derive(Debug, Clone, Default, Args)]
 pub struct LogArgs {
-    /// Tell on standard error what this command does
+    /// Enable debug logging to standard error
     #[arg(short = 'D', long)]
     debug: bool,
-    /// Tell so much of it: debug, info, warn, error or fatal
+    /// Set the logging level: debug, info, warn, error or fatal
     #[arg(short, long, value_name = "LEVEL", value_parser = level)]
     log_level: Option<LevelFilter>,
 }
 
 impl LogArgs {
-    /// Whether anything is asked for.
+    /// Returns whether a logging flag was given.
     pub fn is_given(&self) -> bool {
         self.level().is_some()
     }
 
-    /// Begins to tell.
+    /// Initializes logging if a logging flag was given.
     pub fn begin(&self) {
         let Some(level) = self.level() else { return };
         begin(own(level), manner::is_coloured(terminal::stderr_is_terminal()));
@@ -40,7 +40,7 @@ impl LogArgs {
     }
 }
 
-/// Docker's word for a level as tracing has it, where nothing is worse than an error.
+/// Parses one of Docker's log level names. `fatal` maps to `ERROR`, the most severe level in `tracing`.
 fn level(text: &str) -> Result<LevelFilter, String> {
     match text {
         "debug" => Ok(LevelFilter::DEBUG),
@@ -51,7 +51,8 @@ fn level(text: &str) -> Result<LevelFilter, String> {
     }
 }
 
-/// This level for Orca's own crates, and warnings of the others, but that somebody no longer waits for an answer.
+/// Returns a filter that applies `level` to Orca's crates and `WARN` to other crates. It suppresses openraft's warning
+/// that a caller has stopped waiting for a response.
 fn own(level: LevelFilter) -> Targets {
     let others = Targets::new().with_default(LevelFilter::WARN);
     let others = others.with_target("openraft::raft::responder", LevelFilter::ERROR);
@@ -60,10 +61,12 @@ fn own(level: LevelFilter) -> Targets {
     others.with_targets(["agent", "image", "manager", "net", "orca", "shim"].map(|name| (name, level)))
 }
 
-/// What the daemon's `--log` means: a level, or a list such as `info,openraft=debug`, where each is for a module and a bare one for the rest.
+/// Parses the daemon's `--log` value: either a level, or a list such as `info,openraft=debug`. In a list, a level
+/// without a module applies to all other modules.
 ///
 /// # Errors
-/// What is wrong with it. A release has no `trace`: the libraries' lines of that level are left out of it (ADR 43).
+/// Returns a message if a level or module name is invalid. `trace` is rejected, because release builds compile out the
+/// libraries' trace messages (ADR 43).
 pub fn filter(text: &str) -> Result<Targets, String> {
     let level = |word: &str| match word {
         "off" => Ok(LevelFilter::OFF),
@@ -83,7 +86,7 @@ pub fn filter(text: &str) -> Result<Targets, String> {
     })
 }
 
-/// From now on this process tells what the filter lets through.
+/// Installs the global `tracing` subscriber, which writes the events that pass `filter` to standard error.
 pub fn begin(filter: Targets, coloured: bool) {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(coloured);
     tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields)).with(filter).init();

@@ -1,4 +1,4 @@
-//! How long a large project takes to load, beside a plain parse of the same text: one JSON line.
+//! Benchmarks loading a large project against a plain YAML parse of the same text. Prints one line of JSON.
 //!
 //! `cargo bench -p compose-spec --bench load`
 #![allow(clippy::unwrap_used)]
@@ -11,7 +11,7 @@ use compose_spec::{FileError, Files, LoadOptions, load};
 
 const SERVICES: usize = 1_000;
 const ROUNDS: usize = 15;
-/// Milliseconds that it may take.
+/// Target load time in milliseconds.
 const TARGET: u64 = 100;
 
 struct One(String);
@@ -22,7 +22,7 @@ impl Files for One {
     }
 }
 
-/// Services with anchors, merge keys, `extends` and variables with defaults.
+/// Generates a Compose file whose services use anchors, merge keys, `extends` and variables with defaults.
 fn text() -> String {
     let mut text = String::from(
         "x-common: &common\n  restart: unless-stopped\n  logging: {driver: json-file, options: {max-size: 10m}}\n\

@@ -1,4 +1,4 @@
-//! What to load: env files, Compose files and the project's directory and name.
+//! Discovers the Compose files, env files and directory of a project, and normalizes its name.
 
 use std::path::{Path, PathBuf};
 
@@ -9,28 +9,27 @@ use crate::files::{Files, join, text};
 use crate::load::LoadOptions;
 use crate::node::Span;
 
-/// Names of a project's file, in the order of preference.
+/// Default Compose file names, in order of preference.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
-/// Names of the file that is merged over it.
+/// Default names of the override file, which is merged over the Compose file.
 const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
-/// What will be loaded.
+/// The discovered inputs of a load.
 pub struct Plan {
-    /// Compose files, absolute; `-` is standard input.
+    /// Absolute paths of the Compose files. `-` is standard input.
     pub files: Vec<PathBuf>,
-    /// The project's directory.
     pub directory: PathBuf,
-    /// Process variables over those of env files.
+    /// Variables from the process environment and from env files. The process environment takes precedence.
     pub env: Env,
-    /// What of the choice the user should know.
+    /// Warnings from file discovery and from parsing env files.
     pub warnings: Vec<Warning>,
 }
 
-/// Finds the files and reads the env files.
+/// Finds the Compose files and reads the env files.
 ///
 /// # Errors
-/// [`Error::NoFile`], [`Error::Read`] and [`Error::EnvFile`].
+/// Returns [`Error::NoFile`], [`Error::Read`] or [`Error::EnvFile`].
 pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<Plan, Errors> {
     let (mut env, mut warnings) = (Env::new(options.env.clone()), Vec::new());
     let given = options.project_directory.as_ref().map(|path| join(&options.working_dir, &text(path)));
@@ -69,7 +68,7 @@ fn directory_of(files: &[PathBuf], base: &Path) -> Option<PathBuf> {
     absolute(base, first).parent().map(Path::to_path_buf)
 }
 
-/// What switches a variable on.
+/// Returns whether a variable's value means true, as in Go's `strconv.ParseBool`.
 pub fn truthy(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
@@ -82,7 +81,7 @@ fn explicit_env_files(options: &LoadOptions, env: &Env) -> Vec<PathBuf> {
     named.split(',').map(str::trim).filter(|name| !name.is_empty()).map(PathBuf::from).collect()
 }
 
-/// Later files win over earlier ones, the process wins over all.
+/// Reads env files into `env`. Later files override earlier ones, and the process environment overrides all of them.
 fn read_env_files(
     paths: &[PathBuf],
     base: &Path,
@@ -140,7 +139,8 @@ fn from_environment(env: &Env, base: &Path) -> Vec<PathBuf> {
     list.split(separator).filter(|name| !name.is_empty()).map(|name| absolute(base, Path::new(name))).collect()
 }
 
-/// The first Compose file in the directory or above it, and the override beside it.
+/// Returns the first Compose file in `from` or one of its ancestors, followed by the override file in the same
+/// directory, if any.
 fn discover(from: &Path, files: &dyn Files, warnings: &mut Vec<Warning>) -> Result<Vec<PathBuf>, Error> {
     for directory in from.ancestors() {
         let Some(main) = preferred(directory, FILE_NAMES, "config", files, warnings) else { continue };
@@ -151,7 +151,7 @@ fn discover(from: &Path, files: &dyn Files, warnings: &mut Vec<Warning>) -> Resu
     Err(Error::NoFile { directory: text(from) })
 }
 
-/// The first of these files that is there; it is told if there are several.
+/// Returns the first of `names` that exists in `directory`. Adds a warning if more than one exists.
 fn preferred(
     directory: &Path,
     names: [&str; 4],
@@ -171,7 +171,7 @@ fn preferred(
     Some(first)
 }
 
-/// Lower case, only `[a-z0-9_-]`, no leading `_` or `-`.
+/// Normalizes a project name: converts it to lower case, keeps only `[a-z0-9_-]`, and strips leading `_` and `-`.
 pub fn normalized_name(name: &str) -> String {
     let kept: String = name
         .to_lowercase()

@@ -1,7 +1,8 @@
-//! The syntax of `.env` and `env_file` files.
+//! Parses `.env` and `env_file` files.
 //!
-//! `KEY=VALUE` or `KEY: VALUE`, `export` allowed, `KEY` alone inherits; unquoted values end at the line or at ` #` and are
-//! interpolated, `'…'` is raw, `"…"` knows escapes and is interpolated; quoted values may span lines.
+//! A line is `KEY=VALUE` or `KEY: VALUE`, optionally preceded by `export`. A bare `KEY` inherits its value from the
+//! environment. Unquoted values end at the end of the line or at ` #`, and are interpolated. Single-quoted values are
+//! literal. Double-quoted values support escapes and are interpolated. Quoted values may span lines.
 
 use indexmap::IndexMap;
 
@@ -12,11 +13,11 @@ use crate::node::Span;
 /// Variables in the order of their first appearance.
 pub type Variables = IndexMap<String, String>;
 
-/// Reads `bytes` into `into`. Values see `lookup` first, then the variables read so far. Who writes a password with a `$` in it is
-/// warned that a part of it is taken for a variable.
+/// Parses an env file and adds its variables to `into`. Interpolation tries `lookup` first, then the variables parsed
+/// so far. An unset variable produces a warning, because it is often a literal `$` in a password.
 ///
 /// # Errors
-/// [`Error::EnvFile`] naming `file` and the line.
+/// Returns [`Error::EnvFile`] with `file` and the line number.
 pub fn parse(
     bytes: &[u8],
     file: &str,
@@ -44,7 +45,7 @@ pub fn parse(
     }
 }
 
-/// Reads `KEY=VALUE` lines without interpretation: `format: raw`.
+/// Parses `KEY=VALUE` lines without quoting or interpolation (`format: raw`).
 pub fn parse_raw(bytes: &[u8], into: &mut Variables) {
     for line in String::from_utf8_lossy(bytes).lines() {
         let trimmed = line.trim_start();
@@ -62,24 +63,24 @@ struct Parser<'a> {
     line: usize,
     lookup: &'a Lookup<'a>,
     into: &'a mut Variables,
-    /// Of the last statement.
+    /// The first unset variable in the most recently parsed statement.
     unset: Option<Unset>,
 }
 
-/// A variable that a value names and nobody has set; of several the first.
+/// A reference to the unset variable `name` in the value of `key`.
 struct Unset {
     line: usize,
     key: String,
     name: String,
 }
 
-/// White space that doesn't end a line.
+/// Returns whether `c` is whitespace that does not end a line.
 fn blank(c: char) -> bool {
     matches!(c, '\t' | '\u{b}' | '\u{c}' | '\r' | ' ' | '\u{85}' | '\u{a0}')
 }
 
 impl Parser<'_> {
-    /// Reads one statement; `false` at the end.
+    /// Parses one statement. Returns `false` at the end of the input.
     fn statement(&mut self) -> Result<bool, String> {
         if !self.skip_to_statement() {
             return Ok(false);
@@ -114,7 +115,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The key, and whether nothing follows it. `None` when the file ends in a bare key with no newline.
+    /// Parses a key. Returns it with a flag that is true if no value follows, or `None` if no key remains.
     fn key(&mut self) -> Result<Option<(String, bool)>, String> {
         if let Some(rest) = self.rest.strip_prefix("export").filter(|rest| rest.starts_with(char::is_whitespace)) {
             self.rest = rest.trim_start_matches(blank);
@@ -140,7 +141,7 @@ impl Parser<'_> {
         Ok((!key.is_empty()).then_some((key, true)))
     }
 
-    /// The value, and the names in it that are not set.
+    /// Parses a value, and adds the unset variables that it references to `unset`.
     fn value(&mut self, unset: &mut Vec<String>) -> Result<String, String> {
         match self.rest.as_bytes().first() {
             Some(quote @ (b'"' | b'\'')) => self.quoted(*quote as char, unset),
@@ -184,7 +185,7 @@ impl Parser<'_> {
     }
 }
 
-/// `\n`, `\t`, `\"`, `\\`, `\$` and octal `\0…`; other backslashes stay.
+/// Resolves escapes such as `\n`, `\t`, `\"`, `\\`, `\$` and octal `\0…`. Other backslashes are kept.
 fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -223,7 +224,7 @@ fn unescape(text: &str) -> String {
     out
 }
 
-/// `0` and three octal digits: the character and the length read.
+/// Parses `0` followed by three octal digits. Returns the character and the number of bytes consumed.
 fn octal(text: &str) -> Option<(char, usize)> {
     let digits = text.strip_prefix('0')?.get(..3)?;
     let code = u32::from_str_radix(digits, 8).ok()?;

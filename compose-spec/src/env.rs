@@ -1,5 +1,5 @@
-//! The variables of a load. Every lookup on behalf of a file is recorded, so that the caller can tell the user which
-//! variables a remote file reads.
+//! The variables available while loading a project. Every lookup on behalf of a file is recorded, so that the caller
+//! can show the user which variables a remote file reads.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ impl Env {
         Self { values, used: Rc::default() }
     }
 
-    /// Looks up a variable that a file names, and records the name.
+    /// Looks up a variable that a file references, and records the name.
     pub fn get(&self, name: &str) -> Option<&String> {
         self.used.borrow_mut().insert(name.to_owned());
         self.values.get(name)

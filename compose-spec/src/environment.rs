@@ -1,4 +1,4 @@
-//! `env_file` and `label_file`: their variables go under what the service itself says.
+//! Merges `env_file` and `label_file` into a service. Values set in the service itself take precedence.
 
 use std::path::Path;
 
@@ -8,19 +8,19 @@ use crate::error::{Error, Warning};
 use crate::files::{Files, join};
 use crate::node::{Map, Node, Value};
 
-/// How much to read.
+/// Options for reading a service's env files and label files.
 pub struct Reading<'a> {
-    /// What paths that stayed relative are relative to.
+    /// Base directory for paths that are still relative.
     pub directory: &'a Path,
-    /// Whether env files are read at all.
+    /// Whether to read env files.
     pub env_files: bool,
 }
 
-/// Folds the env files of a service into its environment, and its label files into its labels. Like Docker Compose it
-/// then drops `env_file`, and keeps `label_file`.
+/// Merges a service's env files into its environment and its label files into its labels. Like Docker Compose, it then
+/// removes `env_file` but keeps `label_file`.
 ///
 /// # Errors
-/// [`Error::Read`] for a required file that isn't there, [`Error::EnvFile`] for one that doesn't parse.
+/// Returns [`Error::Read`] if a required file is missing, or [`Error::EnvFile`] if a file does not parse.
 pub fn resolve(
     service: &mut Map,
     env: &Env,
@@ -107,7 +107,7 @@ fn missing(node: &Node, path: &str, what: &'static str) -> Error {
     Error::Read { at: node.span.into(), what, file: path.to_owned(), reason: "not found".into() }
 }
 
-/// Adds the variables that the mapping `key` doesn't have.
+/// Adds `variables` to the service's mapping `key`, without overwriting existing entries.
 fn fold(service: &mut Map, key: &str, variables: Variables) {
     if variables.is_empty() {
         return;

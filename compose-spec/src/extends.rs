@@ -1,4 +1,4 @@
-//! `extends`: a service merged over another one, of the same file or of another.
+//! Resolves `extends`, which merges a service over a base service from the same file or another file.
 
 use std::collections::HashMap;
 use std::path::{Path as FilePath, PathBuf};
@@ -11,28 +11,28 @@ use crate::node::{Map, Node};
 use crate::path::Path;
 use crate::pipeline::{Loader, Scope};
 
-/// Longest chain of services that extend one another.
+/// Maximum length of an `extends` chain.
 const CHAIN_LIMIT: usize = 100;
 
-/// A file that services extend, parsed once.
+/// A file referenced by `extends.file`, cached so that it is parsed only once.
 struct BaseFile {
     services: Map,
     resets: Resets,
 }
 
-/// The state of resolving one document's `extends`.
+/// State for resolving `extends` in one document.
 struct Pass<'l, 'f, 's> {
     loader: &'l mut Loader<'f>,
     scope: &'s Scope<'s>,
     bases: HashMap<PathBuf, BaseFile>,
-    /// Services being extended, from the outermost.
+    /// The services currently being resolved, outermost first.
     chain: Vec<(PathBuf, String)>,
 }
 
 /// Resolves `extends` in every service of a document.
 ///
 /// # Errors
-/// [`Error::ExtendsCycle`], a base that isn't there, and whatever is wrong with a base's file.
+/// Fails on a cycle ([`Error::ExtendsCycle`]), a missing base service, or an invalid base file.
 pub fn apply(loader: &mut Loader, document: &mut Node, scope: &Scope, resets: &Resets) -> Result<(), Errors> {
     let Some(services) = document.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
     let names: Vec<String> =
@@ -45,7 +45,7 @@ pub fn apply(loader: &mut Loader, document: &mut Node, scope: &Scope, resets: &R
 }
 
 impl Pass<'_, '_, '_> {
-    /// Makes sure that `services[name]` extends nothing any more.
+    /// Merges `services[name]` over its base service, recursively, and removes its `extends` key.
     fn service(&mut self, name: &str, services: &mut Map, file: &FilePath, resets: &Resets) -> Result<(), Errors> {
         let Some(extends) = services.get(name).and_then(|service| service.get("extends")).cloned() else {
             return Ok(());
@@ -112,7 +112,8 @@ impl Pass<'_, '_, '_> {
                 return Err(Error::Read { at: extends.span.into(), what: "fetch", file, reason }.into());
             }
         };
-        // Taken out while its services resolve; a request for it from there loads it again and ends in the cycle check.
+        // Remove the file from the cache while its services are resolved. A nested reference to it loads it again, and
+        // the cycle check stops any loop.
         let mut file = match self.bases.remove(&path) {
             Some(file) => file,
             None => self.load(&path, extends)?,

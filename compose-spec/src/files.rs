@@ -1,16 +1,16 @@
-//! How the loader reaches files: through its caller, so that loading stays a function of its arguments.
+//! File access for the loader. The caller provides it, so loading depends only on its arguments.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
-/// Why a file that exists can't be read.
+/// The reason why an existing file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileError {
-    /// Whether the path names a directory.
+    /// Whether the path is a directory.
     pub is_directory: bool,
-    /// The system's words.
+    /// The error message from the operating system.
     pub reason: String,
 }
 
@@ -20,17 +20,18 @@ impl fmt::Display for FileError {
     }
 }
 
-/// The file system as the loader sees it.
+/// The loader's interface to the file system.
 pub trait Files {
-    /// The bytes of a file; `None` when no file has that name.
+    /// Reads a file. Returns `None` if it does not exist.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError>;
 
-    /// The path without the symbolic links in it; `None` if it has none.
+    /// Resolves the symbolic links in `path`. Returns `None` if it contains none.
     fn resolved(&self, _path: &Path) -> Option<PathBuf> {
         None
     }
 
-    /// The local file of what `include` or `extends` names elsewhere, such as `oci://…`; `None` if it names nothing of that kind.
+    /// Fetches a remote `include` or `extends` reference, such as `oci://…`, and returns the path of the local copy.
+    /// Returns `None` if the reference is not remote.
     fn local(&self, _remote: &str) -> Option<Result<PathBuf, FileError>> {
         None
     }
@@ -39,13 +40,13 @@ pub trait Files {
     /// `variables`. Called before `path` is read or fetched.
     ///
     /// # Errors
-    /// Returns the reason for a refusal, which ends the load.
+    /// Returns the reason for rejecting the reference, which aborts the load.
     fn check_reference(&self, _from: &Path, _path: &str, _variables: &BTreeSet<String>) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Records which files are read through it.
+/// A [`Files`] wrapper that records which files are read.
 pub struct Recorded<'a> {
     pub files: &'a dyn Files,
     pub read: RefCell<BTreeSet<PathBuf>>,
@@ -71,12 +72,13 @@ impl Files for Recorded<'_> {
     }
 }
 
-/// Joins and cleans lexically (`a/./b/../c` is `a/c`), as Compose resolves relative paths.
+/// Joins `path` to `base` and normalizes the result lexically (`a/./b/../c` becomes `a/c`), as Compose does for
+/// relative paths.
 pub fn join(base: &Path, path: &str) -> PathBuf {
     clean(&base.join(path))
 }
 
-/// Removes `.` and resolves `..` without looking at the file system.
+/// Removes `.` and resolves `..` without accessing the file system.
 pub fn clean(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for component in path.components() {
@@ -98,7 +100,7 @@ pub fn clean(path: &Path) -> PathBuf {
     out
 }
 
-/// `path` as seen from `base`, both absolute and clean.
+/// Returns `path` relative to `base`. Both must be absolute and normalized.
 pub fn relative(base: &Path, path: &Path) -> PathBuf {
     let shared = base.components().zip(path.components()).take_while(|(a, b)| a == b).count();
     let up = base.components().skip(shared).map(|_| Component::ParentDir);
@@ -106,7 +108,7 @@ pub fn relative(base: &Path, path: &Path) -> PathBuf {
     if found.as_os_str().is_empty() { ".".into() } else { found }
 }
 
-/// A path as text; bytes that are no UTF-8 are replaced, as they can't come from a Compose file.
+/// Converts a path to a string. Invalid UTF-8 is replaced, because it cannot come from a Compose file.
 pub fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }

@@ -1,4 +1,5 @@
-//! `include`: other Compose files, each loaded with its own directory and environment, then merged under the including one.
+//! Resolves `include`. Each included file is loaded with its own directory and environment, and the including file is
+//! merged over it.
 
 use std::path::{Path as FilePath, PathBuf};
 
@@ -13,13 +14,13 @@ use crate::path::Path;
 use crate::pipeline::{Loader, Scope};
 use crate::publish::is_remote;
 
-/// Deepest nesting of includes.
+/// Maximum nesting depth of includes.
 const NESTING_LIMIT: usize = 50;
 
-/// Loads what `document` includes and merges the document over it; removes the key `include`.
+/// Loads the files that `document` includes, merges the document over them, and removes the `include` key.
 ///
 /// # Errors
-/// [`Error::IncludeCycle`], files that aren't there, and whatever is wrong with them.
+/// Fails on a cycle ([`Error::IncludeCycle`]), or if an included file is missing or invalid.
 pub fn apply(loader: &mut Loader, document: &mut Node, scope: &Scope, resets: &Resets) -> Result<(), Errors> {
     let Some(include) = document.as_map_mut().and_then(|map| map.shift_remove("include")) else { return Ok(()) };
     if include.is_null() {
@@ -64,7 +65,7 @@ fn one(loader: &mut Loader, entry: &Node, place: &str, scope: &Scope) -> Result<
     loader.model(&files, &directory, &env, &including, entry.span)
 }
 
-/// Where an included file is on this machine.
+/// Returns the local path of an included file, fetching the file first if it is remote.
 fn file(loader: &Loader, entry: &Node, path: &str, place: &str, scope: &Scope) -> Result<PathBuf, Error> {
     if !is_remote(path) {
         return Ok(join(scope.directory, path));
@@ -83,7 +84,8 @@ fn file(loader: &Loader, entry: &Node, path: &str, place: &str, scope: &Scope) -
     }
 }
 
-/// The including project's environment, over the entry's env files or its directory's `.env`.
+/// Builds the environment of an included project from the entry's env files, or else from the `.env` in its directory.
+/// Variables of the including project take precedence.
 fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &Scope) -> Result<Env, Errors> {
     let named = strings(entry.get("env_file"));
     let explicit = !named.is_empty();
@@ -121,7 +123,8 @@ fn strings(node: Option<&Node>) -> Vec<String> {
     }
 }
 
-/// Merges the included resources under the document's.
+/// Adds the included resources to the document. If both define a resource, the document's definition is merged over the
+/// included one.
 fn import(included: Node, document: &mut Node, resets: &Resets) -> Result<(), Error> {
     let (Value::Map(mut included), Some(document)) = (included.value, document.as_map_mut()) else { return Ok(()) };
     for section in ["services", "volumes", "networks", "secrets", "configs", "models"] {

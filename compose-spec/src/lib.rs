@@ -1,24 +1,24 @@
-//! Compose text to a typed project, and from there to the model's stack. Pure: files come through [`Files`], the
-//! environment as a map.
+//! Loads Compose files into a typed project and translates the project into a [`model::Stack`]. Pure: files are read
+//! through [`Files`], and the environment is passed as a map.
 //!
-//! The stages, each a module, in the order in which a file passes them:
+//! Each stage is a module. A file passes through them in this order:
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! |---|---|
-//! | [`discover`] | which files, which directory, which env files |
-//! | [`yaml`] | text to [`node`] trees that know their places; go-yaml's scalars, merge keys, aliases within a budget |
-//! | [`interpolate`] | `${NAME:-default}` in values, then casts; [`dotenv`] reads `.env` and `env_file` |
-//! | [`include`], [`extends`], [`merge`] | several files, and services over services, become one model |
-//! | [`schema`] | which keys exist and what types their values have |
-//! | [`canonical`] | short forms to long ones |
-//! | [`paths`], [`normalize`] | absolute paths, defaults, names, implied dependencies |
-//! | [`typed`] | one representation per attribute |
-//! | [`profiles`], [`validate`], [`environment`] | which services take part, and whether they fit together |
-//! | [`project`], [`template`], [`config`] | the result, the same before interpolation, and their canonical text |
-//! | [`publish`] | a file as it is published: what it names, and with other names |
-//! | [`privileges`](mod@privileges) | what a project wants from the host, to confirm remote files |
-//! | [`watch`] | what `develop.watch` asks for |
-//! | [`translate`] | the project as a [`model::Stack`]; what can't be carried out is refused by name |
+//! | [`discover`] | finds the Compose files, the project directory and the env files |
+//! | [`yaml`] | parses text into [`node`] trees with source positions; handles go-yaml scalars, merge keys and alias limits |
+//! | [`interpolate`] | substitutes `${NAME:-default}` in values and casts the results; [`dotenv`] parses `.env` and `env_file` |
+//! | [`include`], [`extends`], [`merge`] | merge multiple files and extended services into one model |
+//! | [`schema`] | checks keys and value types |
+//! | [`canonical`] | expands short syntax to long syntax |
+//! | [`paths`], [`normalize`] | resolve paths and add defaults, names and implied dependencies |
+//! | [`typed`] | converts each attribute to a single representation |
+//! | [`profiles`], [`validate`], [`environment`] | select services, check consistency and read their env files |
+//! | [`project`], [`template`], [`config`] | hold the loaded project and its uninterpolated form, and print them |
+//! | [`publish`] | lists and rewrites the file references of a Compose file for publishing |
+//! | [`privileges`](mod@privileges) | lists the host access that a project requests, to confirm remote files |
+//! | [`watch`] | parses `develop.watch` |
+//! | [`translate`] | converts the project to a [`model::Stack`] and rejects unsupported attributes by name |
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -1,4 +1,4 @@
-//! Loading a project from start to end.
+//! Entry points for loading a project.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,68 +18,68 @@ use crate::template::Model;
 use crate::typed;
 use crate::validate;
 
-/// What to load, and how. Everything the process knows comes from here.
+/// Options for loading a project. All process state, such as the environment and working directory, is passed in here.
 #[derive(Debug, Clone, Default)]
 pub struct LoadOptions {
-    /// `-f`, in order; `-` is standard input. Empty: COMPOSE_FILE, else the nearest Compose file.
+    /// Compose files (`-f`), in order. `-` is standard input. If empty, `COMPOSE_FILE` or the nearest Compose file is
+    /// used.
     pub files: Vec<PathBuf>,
-    /// What `-` holds.
+    /// The contents of standard input, for `-f -`.
     pub stdin: Option<Vec<u8>>,
-    /// `--project-directory`.
+    /// The project directory (`--project-directory`).
     pub project_directory: Option<PathBuf>,
-    /// `-p`.
+    /// The project name (`-p`).
     pub project_name: Option<String>,
-    /// Variables of the process.
+    /// The process environment.
     pub env: BTreeMap<String, String>,
-    /// `--env-file`, in order.
+    /// Env files (`--env-file`), in order.
     pub env_files: Vec<PathBuf>,
-    /// `--profile`; empty: COMPOSE_PROFILES.
+    /// Profiles to activate (`--profile`). If empty, `COMPOSE_PROFILES` is used.
     pub profiles: Vec<String>,
-    /// The current directory, absolute.
+    /// Absolute path of the current directory.
     pub working_dir: PathBuf,
-    /// Only these services and what they depend on; empty: all.
+    /// Services to select, along with their dependencies. If empty, all services are selected.
     pub services: Vec<String>,
-    /// Don't add the dependencies of the services asked for.
+    /// Do not add the dependencies of the selected services.
     pub no_deps: bool,
-    /// Don't check that what services refer to exists (`config --no-consistency`).
+    /// Skip consistency checks, such as whether referenced resources exist (`config --no-consistency`).
     pub no_consistency: bool,
-    /// Neither add defaults nor names, nor dependencies that other attributes imply (`config --no-normalize`).
+    /// Do not add defaults, resource names or implied dependencies (`config --no-normalize`).
     pub no_normalize: bool,
-    /// Leave relative paths relative to the project's directory (`config --no-path-resolution`).
+    /// Keep paths relative to the project directory instead of making them absolute (`config --no-path-resolution`).
     pub no_path_resolution: bool,
-    /// Leave `env_file` as it is (`config --no-env-resolution`).
+    /// Do not merge `env_file` into `environment` (`config --no-env-resolution`).
     pub no_env_resolution: bool,
     /// Keep networks, volumes, secrets and configs that no enabled service uses.
     pub keep_unused: bool,
-    /// `--compatibility`, or COMPOSE_COMPATIBILITY: names as Compose V1 made them.
+    /// Generate names in the style of Compose V1 (`--compatibility` or `COMPOSE_COMPATIBILITY`).
     pub compatibility: bool,
 }
 
-/// A project, and what its user should know about it.
+/// A loaded project, with its warnings and the variables and files that it used.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The project.
     pub project: Project,
-    /// In the order they were noticed.
+    /// Warnings in the order they were found.
     pub warnings: Vec<Warning>,
     /// Names of the variables that the Compose files and their env files refer to, whether or not they are set.
     pub variables: BTreeSet<String>,
-    /// Files that were read because a Compose file names them: `include`, `extends`, `env_file`, `label_file`.
+    /// Files that were read because a Compose file references them in `include`, `extends`, `env_file` or `label_file`.
     pub files_read: BTreeSet<PathBuf>,
 }
 
-/// The variables of the process over those of env files, for who has to know them before the project is loaded.
+/// Returns the process environment merged over the env files, for callers that need it before the project is loaded.
 ///
 /// # Errors
-/// If there is no Compose file, or an env file cannot be read.
+/// Fails if there is no Compose file or an env file cannot be read.
 pub fn environment_of(options: &LoadOptions, files: &dyn Files) -> Result<BTreeMap<String, String>, Errors> {
     Ok(discover::plan(options, files)?.env.to_map())
 }
 
-/// Loads a project: finds its files, interpolates, merges, checks, normalises, and selects.
+/// Loads a project: finds its files, then interpolates, merges, validates and normalizes them, and selects services.
 ///
 /// # Errors
-/// Everything that the first failing stage found, each error with file, line, column and key path.
+/// Returns all errors from the first stage that fails, each with its file, line, column and key path.
 pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, Errors> {
     let plan = discover::plan(options, files)?;
     let (env, main_files) = (plan.env.clone(), plan.files.clone());
@@ -97,11 +97,11 @@ pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, Errors> 
     Ok(Loaded { project, warnings, variables: env.used(), files_read })
 }
 
-/// The project's model before any variable has its value: `config --no-interpolate` prints it, and it tells the variables.
-/// Profiles, services asked for and unused resources don't count.
+/// Loads the model without interpolation, for `config --no-interpolate` and for listing its variables. Ignores profiles
+/// and service selection, and keeps unused resources.
 ///
 /// # Errors
-/// As [`load`].
+/// Same as [`load`].
 pub fn load_model(options: &LoadOptions, files: &dyn Files) -> Result<Model, Errors> {
     let plan = discover::plan(options, files)?;
     let mut loader = Loader::new(files, options.stdin.as_deref());
@@ -113,7 +113,7 @@ pub fn load_model(options: &LoadOptions, files: &dyn Files) -> Result<Model, Err
     let Assembled { mut model, name, .. } = model.map_err(|errors| errors.locate(&sources))?;
     if !options.no_normalize {
         normalize::presence(&mut model, &name);
-        // Variables without a value stay without.
+        // Pass an empty environment, so that variables without a value remain unset.
         normalize::normalize(&mut model, &Env::default());
         if let Some(map) = model.as_map_mut() {
             map.insert("name".into(), Node::string(name, Span::default()));
@@ -122,7 +122,7 @@ pub fn load_model(options: &LoadOptions, files: &dyn Files) -> Result<Model, Err
     Ok(Model { model, warnings: warnings.into_iter().map(|warning| warning.locate(&sources)).collect() })
 }
 
-/// A file set as one canonical model, and what it was loaded with.
+/// The canonical model merged from a set of files, and the inputs that it was loaded with.
 struct Assembled {
     model: Node,
     name: String,
@@ -189,8 +189,8 @@ fn active_profiles(options: &LoadOptions, env: &Env) -> Vec<String> {
     named.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// `-p`, else COMPOSE_PROJECT_NAME, else the last `name:`, else the directory's name. The first two must be valid, the
-/// others are normalised.
+/// Determines the project name from `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` or the directory name, in that
+/// order. The first two must already be valid, and the others are normalized.
 fn project_name(
     options: &LoadOptions,
     files: &[PathBuf],

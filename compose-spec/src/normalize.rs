@@ -1,10 +1,10 @@
-//! What Compose adds to a model: defaults that depend on nothing, and then what follows from the rest of the project.
+//! Normalizes a model: first adds fixed defaults, then the values that derive from the rest of the project.
 
 use crate::canonical::volume;
 use crate::env::Env;
 use crate::node::{Map, Node, Span, Value};
 
-/// Fills in the defaults of one file set, before paths are resolved.
+/// Adds default values to the model of one set of files. Runs before paths are resolved.
 pub fn defaults(model: &mut Node) {
     for service in section(model, "services") {
         let Some(service) = service.as_map_mut() else { continue };
@@ -45,7 +45,7 @@ fn device_count(request: &mut Node) {
     }
 }
 
-/// Sets a key that is absent.
+/// Sets `key` unless it is already present.
 fn set(node: &mut Node, key: &str, value: Value) {
     let span = node.span;
     if let Some(map) = node.as_map_mut() {
@@ -61,8 +61,8 @@ fn list<'a>(map: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut Node> {
     map.get_mut(key).and_then(Node::as_list_mut).into_iter().flatten()
 }
 
-/// What depends on whether a key is there at all, so before empty values are dropped: `dockerfile: ""` is not the default,
-/// nor is the network of a service with `network_mode: ""`, and `name: ""` is no name at all.
+/// Adds the defaults that apply only if a key is absent. Must run before empty values are dropped, because `dockerfile:
+/// ""`, `network_mode: ""` and `name: ""` suppress the default Dockerfile, network and name.
 pub fn presence(model: &mut Node, project: &str) {
     networks(model);
     names(model, project);
@@ -73,7 +73,7 @@ pub fn presence(model: &mut Node, project: &str) {
     }
 }
 
-/// `scale` is the number of replicas that `deploy` has, too, as in the reference once both are known to agree.
+/// Copies `scale` to `deploy.replicas`, as compose-go does once validation has shown that they do not conflict.
 pub fn replicas<'a>(services: impl Iterator<Item = &'a mut Node>) {
     for service in services {
         if let Some(scale) = service.get("scale").cloned()
@@ -84,7 +84,7 @@ pub fn replicas<'a>(services: impl Iterator<Item = &'a mut Node>) {
     }
 }
 
-/// Normalises a typed model: implied dependencies, names, variables taken from the environment.
+/// Normalizes a typed model: adds implied dependencies and hook images, and fills in variables from the environment.
 pub fn normalize(model: &mut Node, env: &Env) {
     for service in section(model, "services") {
         if let Some(service) = service.as_map_mut() {
@@ -158,8 +158,8 @@ fn service(service: &mut Map, env: &Env) {
     }
 }
 
-/// Gives the variables of lists such as `environment: [NAME]` their values. Those of mappings come later, from the whole
-/// project's environment, as in the reference.
+/// Fills in the values of variables written in list form, such as `environment: [NAME]`. As in compose-go, variables in
+/// mapping form are filled in later, from the top-level project's environment.
 pub fn listed_variables(model: &mut Node, env: &Env) {
     for service in section(model, "services") {
         if let Some(environment) = service.get_mut("environment").filter(|node| node.as_list().is_some()) {
@@ -168,7 +168,7 @@ pub fn listed_variables(model: &mut Node, env: &Env) {
     }
 }
 
-/// Gives variables without a value that of the environment; a list is what a model that isn't typed may have.
+/// Fills in variables that have no value from `env`. Also accepts the list form, which an untyped model may contain.
 fn from_environment(variables: &mut Node, env: &Env) {
     for (name, node) in variables.as_map_mut().into_iter().flatten().filter(|(_, node)| node.is_null()) {
         if let Some(value) = env.get(name) {
@@ -185,7 +185,7 @@ fn from_environment(variables: &mut Node, env: &Env) {
     }
 }
 
-/// Links, shared namespaces and volumes_from make a service depend on another.
+/// Adds the `depends_on` entries implied by `links`, shared namespaces and `volumes_from`.
 fn implied_dependencies(service: &mut Map) {
     let mut implied: Vec<(String, bool, Span)> = Vec::new();
     for link in list(service, "links") {
@@ -224,7 +224,7 @@ fn implied_dependencies(service: &mut Map) {
     }
 }
 
-/// Resources without a name get `<project>_<key>`, external ones their key.
+/// Names each unnamed resource `<project>_<key>`, or just `<key>` if it is external.
 fn names(model: &mut Node, project: &str) {
     for key in ["networks", "volumes", "configs", "secrets"] {
         let Some(resources) = model.get_mut(key).and_then(Node::as_map_mut) else { continue };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Deepest path that any rule of the Compose Specification names.
+/// Maximum depth of any path that a Compose Specification rule matches.
 const DEPTH: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
@@ -12,7 +12,7 @@ enum Segment<'a> {
     Index(usize),
 }
 
-/// The path of one node, linked to its parent's.
+/// The key path of a node, stored as a link to its parent's path.
 #[derive(Debug, Clone, Copy)]
 pub struct Path<'a> {
     parent: Option<&'a Path<'a>>,
@@ -21,23 +21,23 @@ pub struct Path<'a> {
 }
 
 impl Path<'static> {
-    /// The document's root.
+    /// The path of the document root.
     pub const ROOT: Path<'static> = Path { parent: None, segment: Segment::Root, depth: 0 };
 }
 
 impl<'a> Path<'a> {
-    /// The path of the entry `key`.
+    /// Returns the path of the mapping entry `key`.
     pub fn key(&'a self, key: &'a str) -> Path<'a> {
         Path { parent: Some(self), segment: Segment::Key(key), depth: self.depth + 1 }
     }
 
-    /// The path of the item at `index`.
+    /// Returns the path of the list item at `index`.
     pub fn index(&'a self, index: usize) -> Path<'a> {
         Path { parent: Some(self), segment: Segment::Index(index), depth: self.depth + 1 }
     }
 
-    /// Calls `rule` with the path's segments, every index written `[]`, so that rules are slice patterns.
-    /// A path deeper than any rule has no segments.
+    /// Calls `rule` with the path's segments, so that rules can be slice patterns. Every index is passed as `[]`. A
+    /// path that is deeper than any rule is passed as an empty slice.
     pub fn matches<T>(&self, rule: impl FnOnce(&[&str]) -> T) -> T {
         let mut segments = [""; DEPTH];
         if self.depth > DEPTH {

@@ -1,4 +1,5 @@
-//! Relative paths in a model become absolute, against the directory of the project or of the file that holds them.
+//! Makes the relative paths in a model absolute, based on the directory of the project or of the file that contains
+//! them.
 
 use std::path::Path as FilePath;
 
@@ -6,19 +7,19 @@ use crate::files::{Files, join, text};
 use crate::node::{Map, Node, Value};
 use crate::publish::is_remote;
 
-/// What relative paths are relative to.
+/// The context for resolving relative paths.
 #[derive(Clone, Copy)]
 pub struct Base<'a> {
-    /// The project's directory.
+    /// The directory that relative paths are resolved against.
     pub directory: &'a FilePath,
-    /// What `~` means, if known.
+    /// The home directory that `~` expands to, if known.
     pub home: Option<&'a str>,
-    /// Where symbolic links are known.
+    /// Used to resolve symbolic links.
     pub files: &'a dyn Files,
 }
 
 impl Base<'_> {
-    /// The absolute form of a path; an empty one is the directory itself.
+    /// Returns the absolute form of `path`. An empty path resolves to the base directory.
     pub fn absolute(&self, path: &str) -> String {
         let expanded = match (path.strip_prefix('~'), self.home) {
             (Some(rest), Some(home)) => text(&join(FilePath::new(home), rest.trim_start_matches('/'))),
@@ -36,12 +37,12 @@ impl Base<'_> {
         }
     }
 
-    /// As `node`, but an empty path stays empty.
+    /// Resolves the node's path, but leaves an empty path unchanged.
     fn unless_empty(&self, node: Option<&mut Node>) {
         self.node(node.filter(|node| node.as_str() != Some("")));
     }
 
-    /// A build context, unless it is a URL or names a service or an image.
+    /// Resolves a build context, unless it is a URL or refers to a service or an image.
     fn context(&self, node: Option<&mut Node>) {
         let Some(node) = node else { return };
         let remote = ["https://", "http://", "git://", "ssh://", "github.com/", "git@", "service:"];
@@ -114,7 +115,7 @@ fn service(service: &mut Node, base: Base) {
     if let Some(develop) = service.get_mut("develop") {
         for watch in develop.get_mut("watch").and_then(Node::as_list_mut).into_iter().flatten() {
             base.unless_empty(watch.get_mut("path"));
-            // What changes is told of by its real name.
+            // File change events report real paths, so resolve symbolic links.
             if let Some(Node { value: Value::String(path), .. }) = watch.get_mut("path")
                 && let Some(real) = base.files.resolved(FilePath::new(path))
             {

@@ -1,9 +1,10 @@
-//! Patterns for names, as Go's `filepath.Match` has them: `*`, `?`, `[a-z]`, `[^a-z]` and `\\` before what is meant as it is.
+//! Glob matching with the syntax of Go's `filepath.Match`: `*`, `?`, `[a-z]`, `[^a-z]` and backslash escapes.
 
-/// Whether the whole of `text` fits the pattern; one that is malformed fits nothing.
+/// Returns whether all of `text` matches `pattern`. A malformed pattern matches nothing.
 pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    // Where the last star stands, and how much of the text it has taken so far.
+    // The backtracking point: the pattern position after the last `*`, and the text position up to which that `*` has
+    // matched.
     let (mut star, mut p, mut t) = (None, 0, 0);
     loop {
         if pattern.get(p) == Some(&'*') {
@@ -28,7 +29,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// How much of the pattern one character fits.
+/// Matches `c` against the first element of `pattern`. Returns the length of that element if it matches.
 fn one(pattern: &[char], c: char) -> Option<usize> {
     match pattern {
         ['?', ..] => Some(1),

@@ -1,4 +1,4 @@
-//! From files to one canonical model: the order of the stages, per document, per file and per file set.
+//! Runs the stages that turn files into one canonical model, for each document, file and set of files.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path as FilePath, PathBuf};
@@ -21,37 +21,37 @@ use crate::schema;
 use crate::validate;
 use crate::yaml;
 
-/// Most files that one load opens, so that includes can't run away.
+/// Maximum number of files that one load may open. Limits runaway includes.
 const FILE_LIMIT: usize = 1_000;
 
-/// What a document's stages need to know about its surroundings.
+/// The context in which a document is loaded.
 pub struct Scope<'a> {
-    /// What relative paths of `extends` and `include` are relative to.
+    /// Base directory for relative `extends` and `include` paths.
     pub directory: &'a FilePath,
-    /// The file that holds the document.
+    /// The file that contains the document.
     pub file: &'a FilePath,
     /// Variables for interpolation.
     pub env: &'a Env,
-    /// The files whose `include` led here.
+    /// The chain of files that included this one, outermost first.
     pub including: &'a [PathBuf],
 }
 
-/// One load: its files, their names, and what was noticed on the way.
+/// The state of one load: file access, source file names and collected warnings.
 pub struct Loader<'f> {
     pub files: &'f dyn Files,
     pub stdin: Option<&'f [u8]>,
     pub sources: Sources,
     pub warnings: Vec<Warning>,
-    /// Where paths stay relative, what they are relative to.
+    /// If set, paths are made relative to this directory instead of absolute.
     pub relative_to: Option<PathBuf>,
-    /// Whether `${NAME}` stays as it is; short forms that can't be read for it stay, too.
+    /// Whether to leave `${NAME}` unsubstituted. Short syntax that then fails to parse is also left unchanged.
     pub uninterpolated: bool,
-    /// What secrets and configs with `environment:` hold, by `SECTION.KEY`.
+    /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub contents: BTreeMap<(String, String), String>,
-    /// As in [`Project`](crate::Project).
+    /// Whether the project name was derived from the directory name.
     pub named_by_directory: bool,
     opened: usize,
-    /// Files read for their `name:`, to be parsed only once.
+    /// Files that were already parsed to find `name:`, cached to avoid parsing them twice.
     peeked: HashMap<PathBuf, Vec<Node>>,
 }
 
@@ -71,14 +71,14 @@ impl<'f> Loader<'f> {
         }
     }
 
-    /// The documents of a file that will be loaded.
+    /// Parses a file ahead of loading it, and caches its documents.
     pub fn peek(&mut self, file: &FilePath) -> Result<Vec<Node>, Error> {
         let documents = self.documents(file, Span::default())?;
         self.peeked.insert(file.to_path_buf(), documents.clone());
         Ok(documents)
     }
 
-    /// Parses a file; `-` is standard input.
+    /// Parses a file into its YAML documents. `-` is standard input.
     pub fn documents(&mut self, file: &FilePath, from: Span) -> Result<Vec<Node>, Error> {
         if let Some(documents) = self.peeked.remove(file) {
             return Ok(documents);
@@ -103,7 +103,7 @@ impl<'f> Loader<'f> {
         yaml::parse(&bytes, source)
     }
 
-    /// A file set as one model, with defaults and absolute paths.
+    /// Loads a set of files as one model, with defaults applied and paths resolved.
     pub fn model(
         &mut self,
         files: &[PathBuf],
@@ -132,12 +132,13 @@ impl<'f> Loader<'f> {
         Ok(model)
     }
 
-    /// Keeps what `environment:` of secrets and configs means here: an included file has variables of its own.
+    /// Records the values of secrets and configs that use `environment:`. They must be resolved now, because an
+    /// included file has a separate environment.
     fn keep_contents(&mut self, model: &Node, env: &Env) {
         for section in ["secrets", "configs"] {
             for (key, object) in model.get(section).and_then(Node::as_map).into_iter().flatten() {
                 let variable = object.get("environment").and_then(Node::as_str);
-                // By variable too: a file that includes this one may name another.
+                // The variable name is part of the key, because an including file may override it.
                 if let Some((variable, value)) = variable.and_then(|variable| Some((variable, env.get(variable)?))) {
                     let of = (format!("{section}.{key}"), variable.to_owned());
                     self.contents.entry(of).or_insert_with(|| value.clone());
@@ -146,14 +147,15 @@ impl<'f> Loader<'f> {
         }
     }
 
-    /// Makes the paths of a model that stands in `directory` absolute, or relative to the project's directory.
+    /// Resolves the paths of a model located in `directory`. They become absolute, or relative to the project directory
+    /// if path resolution is disabled.
     pub fn resolve_paths(&self, model: &mut Node, directory: &FilePath, env: &Env) {
         let relative = self.relative_to.as_ref().map(|root| relative(root, directory));
         let directory = relative.as_deref().unwrap_or(directory);
         paths::resolve(model, Base { directory, home: env.setting("HOME").map(String::as_str), files: self.files });
     }
 
-    /// Merges a document over the model so far.
+    /// Merges a document over the model built so far.
     fn document(&mut self, mut model: Node, mut document: Node, scope: &Scope) -> Result<Node, Errors> {
         let resets = self.interpolated(&mut document, scope.file, scope.env)?;
         include::apply(self, &mut document, scope, &resets)?;
@@ -171,8 +173,8 @@ impl<'f> Loader<'f> {
         Ok(model)
     }
 
-    /// The file of a service that another one extends: neither its includes nor its own `extends` are followed, and its
-    /// schema is checked once it is merged.
+    /// Loads a file referenced by `extends.file`. Does not follow the file's `include` or `extends`. The schema is
+    /// checked later, after merging.
     pub fn base_file(&mut self, file: &FilePath, env: &Env, from: Span) -> Result<(Node, Resets), Errors> {
         let mut model = Node::map(from);
         let mut last = Resets::default();
@@ -187,7 +189,8 @@ impl<'f> Loader<'f> {
         Ok((model, last))
     }
 
-    /// Checks that a document is a mapping of mappings, interpolates it and takes its resets out.
+    /// Checks that the document and its services are mappings, interpolates it, and extracts its `!reset` and
+    /// `!override` paths.
     fn interpolated(&mut self, document: &mut Node, file: &FilePath, env: &Env) -> Result<Resets, Errors> {
         if document.as_map().is_none() {
             return Err(Error::Yaml {

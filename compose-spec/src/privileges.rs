@@ -1,4 +1,5 @@
-//! Lists what a project wants beyond isolated containers: host privileges, local files, and existing resources.
+//! Lists the access that a project requests beyond isolated containers: host privileges, local files and existing
+//! resources.
 
 use std::path::{Path, PathBuf};
 
@@ -6,18 +7,19 @@ use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// One thing that a project wants from the host or the user.
+/// One kind of access that a project requests to the host or to the user's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Privilege {
-    /// Who wants it, such as `service web` or `secret key`.
+    /// The service or resource that requests the access, such as `service web` or `secret key`.
     pub owner: String,
-    /// The attribute and its value. It is text from the file, and is not escaped.
+    /// The attribute and its value. Contains unescaped text from the Compose file.
     pub what: String,
-    /// The local file or directory, if the privilege is only to read it. A file that came with the project is harmless.
+    /// The local file or directory, if the privilege is only to read it. Reading a file that was fetched with the
+    /// project is harmless.
     pub reads: Option<PathBuf>,
 }
 
-/// Lists the privileges of all services and resources. Disabled services count, because builds can depend on them.
+/// Lists the privileges of all services and resources. Includes disabled services, because builds can depend on them.
 pub fn privileges(project: &Project) -> Vec<Privilege> {
     let mut list = List { directory: &project.directory, owner: String::new(), found: Vec::new() };
     for service in project.all_services() {
@@ -27,7 +29,7 @@ pub fn privileges(project: &Project) -> Vec<Privilege> {
         list.programs(service);
         if let Some(build) = service.node.get("build") {
             list.build(build);
-            // The result replaces a local image of that name, which the user may later run with any privileges.
+            // The built image replaces any local image of that name, which the user may later run with any privileges.
             text(service.node, "image").into_iter().for_each(|image| list.add(format!("builds and tags: {image}")));
         }
     }
@@ -58,7 +60,7 @@ fn entries<'a>(node: &'a Node, key: &str) -> impl Iterator<Item = (&'a String, &
     node.get(key).and_then(Node::as_map).into_iter().flatten()
 }
 
-/// Returns whether a switch is anything but absent or false, so that an unexpected form is reported too.
+/// Returns whether a flag has any value other than null or false, so that unexpected forms are also reported.
 fn is_on(node: &Node, key: &str) -> bool {
     node.get(key).is_some_and(|value| !value.is_null() && value.as_bool() != Some(false))
 }
@@ -102,7 +104,7 @@ impl List<'_> {
         if !service.list(&["deploy", "resources", "reservations", "devices"]).is_empty() {
             self.add("deploy.resources.reservations.devices");
         }
-        // These drivers connect from the host, and read TLS keys there.
+        // Other logging drivers connect from the host and read TLS keys there.
         let driver = service.node.get("logging").and_then(|logging| text(logging, "driver"));
         if let Some(driver) = driver.filter(|driver| !["json-file", "local", "none"].contains(driver)) {
             self.add(format!("logging driver: {driver}"));
@@ -112,8 +114,8 @@ impl List<'_> {
     fn mounts(&mut self, service: Service) {
         for mount in service.list(&["volumes"]).iter().filter(|mount| text(mount, "type") == Some("bind")) {
             let source = text(mount, "source").unwrap_or_default();
-            // Even the project's own directory is a privilege if it is writable: a container can put a symlink there
-            // that a later mount follows.
+            // A writable bind mount is a privilege even inside the project directory, because a container can create a
+            // symlink there that a later mount follows.
             match mount.get("read_only").and_then(Node::as_bool) == Some(true) {
                 true => self.read("read-only bind mount", source),
                 false => self.add(format!("bind mount: {source}")),
@@ -149,7 +151,7 @@ impl List<'_> {
             if context.starts_with('/') || context == "." {
                 self.read("build context", context);
             } else if !context.starts_with("service:") && !context.starts_with("docker-image://") {
-                // A repository is fetched with the user's credentials.
+                // A remote repository is fetched with the user's credentials.
                 self.add(format!("build context: {context}"));
             }
         }
@@ -167,7 +169,7 @@ impl List<'_> {
         }
         for key in ["ssh", "extra_hosts", "entitlements", "cache_from", "cache_to", "tags"] {
             let values = items(build, key).iter().filter_map(Node::as_str);
-            // A cache that is a plain image name is only pulled.
+            // A cache source that is a plain image name is only pulled, so it needs no privilege.
             let values = values.filter(|value| key != "cache_from" || value.contains('='));
             values.for_each(|value| self.add(format!("build.{key}: {value}")));
         }
@@ -187,7 +189,8 @@ impl List<'_> {
             let value = if key == "o" { "(not shown)".to_owned() } else { value.scalar_text().unwrap_or_default() };
             self.add(format!("driver_opts.{key}: {value}"));
         }
-        // The host routes a subnet to the project's containers, whoever had these addresses before.
+        // The host routes the subnet to the project's containers, even if those addresses previously led to other
+        // machines.
         let ranges = resource.get("ipam").map(|ipam| items(ipam, "config")).unwrap_or_default();
         ranges
             .iter()

@@ -1,4 +1,4 @@
-//! Which services take part: profiles, services asked for, and the resources that are then in use.
+//! Selects services by profile and by name, and prunes the resources that they do not use.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use crate::pattern;
 use crate::project::{Project, Services};
 use crate::service::Service;
 
-/// Moves services that no profile enables to `disabled`.
+/// Activates `profiles` and moves the services that they do not enable to `disabled`.
 pub fn activate(project: &mut Project, profiles: &[String]) {
     let all: Services = project.services.drain(..).chain(std::mem::take(&mut project.disabled)).collect();
     for (name, node) in all {
@@ -18,10 +18,10 @@ pub fn activate(project: &mut Project, profiles: &[String]) {
     project.profiles = profiles.to_vec();
 }
 
-/// Keeps the named services and what they depend on. Naming a service activates its profiles.
+/// Keeps only the named services and, optionally, their dependencies. Naming a service activates its profiles.
 ///
 /// # Errors
-/// [`Error::NoSuchService`].
+/// Returns [`Error::NoSuchService`] if a named or required service does not exist.
 pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) -> Result<(), Error> {
     if names.is_empty() {
         return Ok(());
@@ -59,7 +59,8 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
     Ok(())
 }
 
-/// The services that names mean: `web*` and the like are patterns for enabled services, as file names are matched.
+/// Expands glob patterns such as `web*` to the names of the matching enabled services. Other names are returned
+/// unchanged.
 pub fn expand(project: &Project, names: &[String]) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for name in names {

@@ -1,4 +1,4 @@
-//! A loaded project.
+//! The loaded Compose project.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,27 +13,25 @@ use crate::typed;
 /// Services by name.
 pub type Services = IndexMap<String, Node>;
 
-/// A Compose project after every stage: interpolated, merged, checked, in canonical form, absolute, normalised.
+/// A fully loaded Compose project: interpolated, merged, validated, canonicalized and normalized, with paths resolved.
 ///
-/// The nodes keep the place in the files that they come from, so that whoever can't carry out an attribute can say where
-/// it stands.
+/// Nodes keep their source positions, so that errors about unsupported attributes can give the file and line.
 #[derive(Clone)]
 pub struct Project {
-    /// Its name.
     pub name: String,
-    /// Whether that is its directory's, as nobody has chosen one.
+    /// Whether the name was derived from the directory because none was specified.
     pub named_by_directory: bool,
-    /// Its directory, absolute.
+    /// Absolute path of the project directory.
     pub directory: PathBuf,
-    /// Its files, in order.
+    /// The Compose files, in merge order.
     pub files: Vec<String>,
-    /// Variables of the process and of env files.
+    /// Variables from the process environment and from env files.
     pub environment: BTreeMap<String, String>,
     /// Active profiles.
     pub profiles: Vec<String>,
     /// Enabled services.
     pub services: Services,
-    /// Services that no active profile enables, and services not selected.
+    /// Services that are not enabled by an active profile or were not selected.
     pub disabled: Services,
     /// Networks in use, by key.
     pub networks: Map,
@@ -45,16 +43,16 @@ pub struct Project {
     pub configs: Map,
     /// Models in use, by key.
     pub models: Map,
-    /// `x-…` at the top level.
+    /// Top-level `x-…` extension fields.
     pub extensions: Map,
-    /// What stands between the parts of names that are made: a dash, or as Compose V1 had it `_`.
+    /// Separator in generated names: `-`, or `_` for compatibility with Compose V1.
     pub separator: char,
-    /// What secrets and configs with `environment:` hold, by `SECTION.KEY` and variable.
+    /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub(crate) contents: BTreeMap<(String, String), String>,
     pub(crate) sources: Sources,
 }
 
-/// Leaves the environment out: it may hold secrets.
+/// Omits the environment, which may contain secrets.
 impl std::fmt::Debug for Project {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Project")
@@ -66,7 +64,7 @@ impl std::fmt::Debug for Project {
 }
 
 impl Project {
-    /// Takes the sections of a normalised model.
+    /// Creates a project from the sections of a normalized model.
     pub(crate) fn from_model(
         model: Node,
         name: String,
@@ -106,52 +104,53 @@ impl Project {
         }
     }
 
-    /// An enabled service.
+    /// Returns the service `name` if it is enabled.
     pub fn service(&self, name: &str) -> Option<Service<'_>> {
         self.services.get_key_value(name).map(|(name, node)| Service { name, node })
     }
 
-    /// A service, though it be a disabled one.
+    /// Returns the service `name`, even if it is disabled.
     pub fn any_service(&self, name: &str) -> Option<Service<'_>> {
         self.all_services().find(|service| service.name == name)
     }
 
-    /// The enabled services.
+    /// Returns the enabled services.
     pub fn services(&self) -> impl Iterator<Item = Service<'_>> {
         self.services.iter().map(|(name, node)| Service { name, node })
     }
 
-    /// All services, disabled ones too.
+    /// Returns all services, including disabled ones.
     pub fn all_services(&self) -> impl Iterator<Item = Service<'_>> {
         self.services.iter().chain(&self.disabled).map(|(name, node)| Service { name, node })
     }
 
-    /// Names of the enabled services, sorted.
+    /// Returns the sorted names of the enabled services.
     pub fn service_names(&self) -> Vec<&str> {
         sorted(self.services.keys().map(String::as_str))
     }
 
-    /// The services that names and patterns such as `web*` mean.
+    /// Expands service names and glob patterns such as `web*` to service names.
     pub fn expand(&self, names: &[String]) -> Vec<String> {
         crate::profiles::expand(self, names)
     }
 
-    /// Keys of the networks, sorted.
+    /// Returns the sorted network keys.
     pub fn network_names(&self) -> Vec<&str> {
         sorted(self.networks.keys().map(String::as_str))
     }
 
-    /// Keys of the volumes, sorted.
+    /// Returns the sorted volume keys.
     pub fn volume_names(&self) -> Vec<&str> {
         sorted(self.volumes.keys().map(String::as_str))
     }
 
-    /// Every profile that a service names, sorted.
+    /// Returns the sorted names of all profiles that services declare.
     pub fn profile_names(&self) -> Vec<&str> {
         sorted(self.all_services().flat_map(|service| service.texts("profiles").collect::<Vec<_>>()))
     }
 
-    /// The images of the enabled services and of their `pre_start`, sorted; a service that is only built has `<project>-<service>`.
+    /// Returns the sorted images of the enabled services and their `pre_start` hooks. A service without `image` uses
+    /// `<project>-<service>`.
     pub fn images(&self) -> Vec<String> {
         let step = |node: &Node| node.get("image").and_then(Node::as_str).map(str::to_owned);
         let steps = self
@@ -160,22 +159,22 @@ impl Project {
         sorted(self.services().map(|service| self.image_name(service)).chain(steps))
     }
 
-    /// What a service's image is called.
+    /// Returns the service's `image`, or the generated name `<project>-<service>`.
     pub fn image_name(&self, service: Service) -> String {
         service.image().map_or_else(|| self.made_name(&[service.name]), str::to_owned)
     }
 
-    /// A name that is made for something of the project.
+    /// Joins the project name and `parts` with the project's separator.
     pub fn made_name(&self, parts: &[&str]) -> String {
         parts.iter().fold(self.name.clone(), |name, part| format!("{name}{}{part}", self.separator))
     }
 
-    /// The names of the models in use, sorted.
+    /// Returns the sorted names of the models in use.
     pub fn model_names(&self) -> Vec<&str> {
         sorted(self.models.values().filter_map(|model| model.get("model").and_then(Node::as_str)))
     }
 
-    /// The canonical form as JSON, `$` doubled.
+    /// Returns the canonical form as JSON, with `$` escaped as `$$`.
     pub fn config_json(&self) -> serde_json::Value {
         let mut value =
             config::json::ordered(&typed::without_extensions(&self.tree(), &typed::PROJECT), &typed::PROJECT);
@@ -185,7 +184,7 @@ impl Project {
         value
     }
 
-    /// The canonical form as YAML, `$` doubled.
+    /// Returns the canonical form as YAML, with `$` escaped as `$$`.
     pub fn config_yaml(&self) -> String {
         let mut value = config::json::ordered(&self.tree(), &typed::PROJECT);
         config::json::escape(&mut value);
@@ -202,18 +201,19 @@ impl Project {
         config::yaml::text(&value)
     }
 
-    /// The hash of a service's configuration that Docker Compose computes: SHA-256 of its JSON, in hex. What is built and pulled, the
-    /// number of replicas, dependencies and profiles don't count.
+    /// Returns the service's config hash as Docker Compose computes it: the hex SHA-256 of its JSON. Excludes `build`,
+    /// `pull_policy`, the replica count, dependencies and profiles.
     pub fn config_hash(&self, name: &str) -> Option<String> {
         self.services.get(name).map(|node| config::hash::of_service(node, &[]))
     }
 
-    /// The same as Compose labels containers with: what the files that a service names hold is in its other attributes.
+    /// Returns the config hash that Compose uses in container labels. Also excludes `env_file` and `label_file`, whose
+    /// contents are already merged into other attributes.
     pub(crate) fn label_hash(&self, name: &str) -> Option<String> {
         self.services.get(name).map(|node| config::hash::of_service(node, &["env_file", "label_file"]))
     }
 
-    /// The project as one tree.
+    /// Reassembles the project into a single tree.
     fn tree(&self) -> Node {
         let span = Span::default();
         let mut top = Map::new();

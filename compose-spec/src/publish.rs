@@ -1,5 +1,5 @@
-//! A Compose file as it is published: what it says that only means something here, and the same text with other names for
-//! the files that go along.
+//! Prepares a Compose file for publishing: finds local file references and possibly sensitive values, and rewrites the
+//! references.
 
 use std::collections::BTreeMap;
 
@@ -7,41 +7,41 @@ use crate::error::{Error, Errors};
 use crate::node::{Map, Node, Sources, Span};
 use crate::yaml;
 
-/// The files that a Compose file names, and what of it may not be meant for everybody.
+/// The local files that a Compose file references, and the parts of it that may be sensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Local files that it includes.
+    /// Local files referenced by `include`.
     pub includes: Vec<String>,
-    /// Env files of services.
+    /// Files referenced by `env_file`.
     pub env_files: Vec<Named>,
-    /// Local files with services that services extend.
+    /// Local files referenced by `extends`.
     pub extends: Vec<Named>,
-    /// Services that set variables.
+    /// Services that set environment variables to literal values.
     pub with_variables: Vec<String>,
-    /// Configs whose content stands in the file.
+    /// Configs with inline `content`.
     pub with_content: Vec<String>,
 }
 
-/// A file that a service names.
+/// A service's reference to a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
-    /// The service.
+    /// Name of the service that contains the reference.
     pub service: String,
-    /// As it stands there.
+    /// The path as written in the Compose file.
     pub path: String,
-    /// Where.
+    /// Source position of the path.
     at: Span,
 }
 
-/// Whether a path of `include` or `extends` names something elsewhere than on this machine.
+/// Returns whether an `include` or `extends` path refers to a remote source.
 pub fn is_remote(path: &str) -> bool {
     path.contains("://") || path.starts_with("git@") || path.starts_with("github.com/")
 }
 
-/// Reads the text of the Compose file `name`, without interpolating or merging anything.
+/// Scans the text of the Compose file `name`, without interpolating or merging.
 ///
 /// # Errors
-/// Where it is no YAML.
+/// Fails if the text is not valid YAML.
 pub fn contents(name: &str, text: &[u8]) -> Result<Contents, Errors> {
     let mut sources = Sources::default();
     let source = sources.add(name);
@@ -84,7 +84,7 @@ fn entries<'n>(document: &'n Node, section: &str) -> impl Iterator<Item = (&'n S
     document.get(section).and_then(Node::as_map).into_iter().flat_map(Map::iter)
 }
 
-/// Whether a variable has its value here, not from who brings the application up.
+/// Returns whether any variable has a literal value, rather than one supplied by the user who runs the project.
 fn has_values(environment: &Node) -> bool {
     let is_fixed = |value: &str| !value.is_empty() && !value.starts_with('$');
     match (environment.as_map(), environment.as_list()) {
@@ -110,10 +110,10 @@ fn env_files(node: &Node) -> Vec<(String, Span)> {
     items.iter().filter_map(path).collect()
 }
 
-/// The text with other names for these files.
+/// Returns `text` with each file reference in `names` replaced by its new path.
 ///
 /// # Errors
-/// [`Error::Unsupported`] for a name that is written in a way that can't be replaced: over several lines, or with escapes.
+/// Returns [`Error::Unsupported`] if a path cannot be replaced because it spans several lines or uses escapes.
 pub fn renamed(name: &str, text: &str, names: &[(&Named, String)]) -> Result<String, Errors> {
     let mut edits: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
     for (named, new) in names {
@@ -136,16 +136,16 @@ pub fn renamed(name: &str, text: &str, names: &[(&Named, String)]) -> Result<Str
     Ok(out)
 }
 
-/// Where a name stands in the text, and how long it is there.
+/// Returns the byte offset and length of a referenced path in `text`.
 fn written(text: &str, named: &Named) -> Option<(usize, usize)> {
     let line = (named.at.line as usize).checked_sub(1)?;
     let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
-    // The first line's mark of its encoding is no column.
+    // A byte order mark on the first line does not count as a column.
     let mark = if line == 0 && text.starts_with('\u{feff}') { 3 } else { 0 };
     let rest = text.get(start + mark..)?;
     let column = rest.char_indices().nth((named.at.column as usize).checked_sub(1)?)?.0;
     let mut column = column;
-    // Anchors and tags come first.
+    // Skip any anchors and tags before the value.
     while rest[column..].starts_with(['&', '!']) {
         let end = rest[column..].find(char::is_whitespace)?;
         column += end + rest[column + end..].find(|c: char| !c.is_whitespace())?;

@@ -11,7 +11,7 @@ use crate::files::Files;
 use crate::interpolate::template;
 use crate::node::{Map, Node};
 
-/// Calls [`Files::check_reference`] for each file that `document`, not yet interpolated, refers to.
+/// Calls [`Files::check_reference`] for each file that the uninterpolated `document` references.
 pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Result<(), Error> {
     let included = document.get("include").and_then(Node::as_list).unwrap_or_default().iter();
     let included = included.map(|entry| entry.get("path").unwrap_or(entry));
@@ -25,7 +25,7 @@ pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Resu
             variables.borrow_mut().insert(name.to_owned());
             Some(value.clone())
         };
-        // Interpolation of the document reports an invalid template, before anything is fetched.
+        // Skip invalid templates. Interpolating the document reports them before anything is fetched.
         let Some(Ok(path)) = node.as_str().map(|text| template::substitute(text, &lookup, &mut Vec::new())) else {
             continue;
         };

@@ -1,8 +1,8 @@
-//! What was probably meant, for the person who must mend the file.
+//! Suggestions and hints for error messages.
 
 use crate::node::{Node, Value};
 
-/// The candidate that a word was probably meant to be.
+/// Returns the candidate that `word` is most likely a misspelling of.
 pub fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let lower = word.to_lowercase().replace('-', "_");
     let allowed = 1 + word.chars().count() / 4;
@@ -19,12 +19,12 @@ pub fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .map(|(_, _, name)| name)
 }
 
-/// `, did you mean "x"?`
+/// Formats the suffix `, did you mean "x"?`, or returns an empty string if there is no suggestion.
 pub fn did_you_mean(likely: Option<&str>) -> String {
     likely.map(|name| format!(", did you mean {name:?}?")).unwrap_or_default()
 }
 
-/// How a value of the wrong type is probably put right, by the words for what is expected.
+/// Returns a hint for fixing a value of the wrong type. `expected` describes the allowed types.
 pub fn right_type(expected: &str, node: &Node) -> String {
     let wants = |what: &str| expected.split([',', ' ']).any(|word| word == what);
     match &node.value {
@@ -42,7 +42,7 @@ pub fn right_type(expected: &str, node: &Node) -> String {
     }
 }
 
-/// Levenshtein's distance, of the first 64 characters.
+/// Returns the Levenshtein distance between the first 64 characters of each string.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().take(64).collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

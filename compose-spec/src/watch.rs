@@ -1,4 +1,4 @@
-//! `develop.watch`: what of this machine's files is watched, and what a change does to which service.
+//! Parses `develop.watch`: which local files are watched, and what happens to a service when they change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,23 +8,23 @@ use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// What a change does.
+/// The action taken when a watched file changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// The changed files go into the containers.
+    /// Copy the changed files into the containers.
     Sync,
-    /// The image is built and the containers are made again.
+    /// Rebuild the image and recreate the containers.
     Rebuild,
-    /// The containers are restarted.
+    /// Restart the containers.
     Restart,
-    /// The changed files go into the containers, which are restarted then.
+    /// Copy the changed files into the containers, then restart them.
     SyncRestart,
-    /// The changed files go into the containers, in which a command runs then.
+    /// Copy the changed files into the containers, then run a command in them.
     SyncExec,
 }
 
 impl Action {
-    /// Whether files go into containers.
+    /// Returns whether the action copies files into containers.
     pub fn syncs(self) -> bool {
         matches!(self, Self::Sync | Self::SyncRestart | Self::SyncExec)
     }
@@ -41,47 +41,46 @@ impl Action {
     }
 }
 
-/// One item of `develop.watch`.
+/// One rule of `develop.watch`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trigger {
-    /// The service.
+    /// Name of the service that the rule belongs to.
     pub service: String,
-    /// What a change does.
     pub action: Action,
-    /// A file or directory of this machine, absolute.
+    /// Absolute path of the watched local file or directory.
     pub path: PathBuf,
-    /// What it is in the containers; always there where the action syncs.
+    /// The destination path in the containers. Always set if the action syncs files.
     pub target: Option<String>,
-    /// Patterns of what below the path is left alone.
+    /// Patterns of the files under `path` to ignore.
     pub ignore: Vec<String>,
-    /// Patterns of what is meant; none means all.
+    /// Patterns of the files to watch. If empty, all files are watched.
     pub include: Vec<String>,
-    /// Bring the containers up to date at the beginning.
+    /// Whether to sync the files once when watching starts.
     pub initial_sync: bool,
-    /// What is run after a sync.
+    /// The command to run after a sync.
     pub exec: Option<Hook>,
 }
 
 /// A command that runs in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hook {
-    /// Program and arguments.
+    /// The executable and its arguments.
     pub command: Vec<String>,
-    /// User and group, instead of the container's.
+    /// Overrides the container's user and group.
     pub user: Option<String>,
-    /// With all capabilities.
+    /// Whether the command runs with all capabilities.
     pub privileged: bool,
-    /// Working directory, instead of the container's.
+    /// Overrides the container's working directory.
     pub working_dir: Option<String>,
-    /// Further variables; those without a value have none.
+    /// Additional environment variables. `None` marks a variable declared without a value.
     pub environment: BTreeMap<String, Option<String>>,
 }
 
 impl Project {
-    /// What the enabled services watch, in the order of the file.
+    /// Returns the watch rules of the enabled services, in file order.
     ///
     /// # Errors
-    /// Every item that nothing could come of, with its place.
+    /// Reports every invalid rule with its position.
     pub fn watch_triggers(&self) -> Result<Vec<Trigger>, Errors> {
         let mut triggers = Vec::new();
         let mut errors = Errors::default();

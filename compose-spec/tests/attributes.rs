@@ -1,9 +1,9 @@
-//! What becomes of every key of the specification: `docs/COMPOSE.md` says it, and this holds the page to the code.
+//! Checks that `docs/COMPOSE.md` describes how the code handles every key of the Compose Specification.
 //!
-//! `attributes.tsv` has samples: a key, a value with everything below it, and a note for the page. A key is *carried* when the
-//! stack changes once it is taken out of the sample, and *refused* when translating names it. One that is neither would be
-//! ignored, which fails unless [`INERT`] says why there is nothing to carry. `ORCA_BLESS=1 cargo test -p compose-spec` writes
-//! the page's tables anew.
+//! Each line of `attributes.tsv` has a key, a sample value that includes its nested keys, and an optional note for the
+//! page. A key is *supported* if removing it from the sample changes the stack, and *rejected* if translation reports
+//! it as unsupported. Any other key would be silently ignored, which fails the test unless [`INERT`] explains why the
+//! key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ use compose_spec::{
 };
 use serde_json::{Value, json};
 
-/// Keys that there is nothing to do for on Linux or for a machine, and why.
+/// Keys whose sample value has no effect by design, each with the reason.
 const INERT: [(&str, &str); 7] = [
     ("models.*.name", "a name for people"),
     ("services.*.gpus.capabilities", "gpu is meant without it"),
@@ -37,7 +37,7 @@ impl Files for Memory {
     }
 }
 
-/// A project in which every sample can stand.
+/// Builds a project around `sample`, with every resource that a sample may reference.
 fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
     let mut service = json!({"image": "x"});
     let mut top = json!({
@@ -73,7 +73,8 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
     top
 }
 
-/// The stack, or the paths that translating refuses with their reasons. `Err(None)`: it doesn't load.
+/// Loads and translates a project. Returns a dump of the stack, or the rejected paths with their reasons. Returns
+/// `Err(None)` if the project is invalid.
 fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
     let file = |name: &str, text: &str| (Path::new("/p").join(name), text.as_bytes().to_vec());
     let files = Memory(HashMap::from([
@@ -103,7 +104,7 @@ fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
                 })
                 .collect();
             let policy = service.map(|a| format!("{:?} {:?}", a.text("pull_policy"), a.text("pull_refresh_after")));
-            // The hash follows every key by itself; it would show nothing.
+            // Remove the config hash. It changes with every key, so it would make every key look supported.
             let mut stack = stack;
             for service in &mut stack.services {
                 service.container.labels.remove("com.docker.compose.config-hash");
@@ -118,7 +119,7 @@ fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
     }
 }
 
-/// What is refused by name, with the reason; `None` for a value that makes no sense.
+/// Returns the path and hint of an unsupported attribute, or `None` for any other error.
 fn refusal(error: &Error) -> Option<(String, String)> {
     match error {
         Error::Unsupported { path, hint, .. } => Some((path.clone(), hint.unwrap_or_default().to_owned())),
@@ -126,7 +127,7 @@ fn refusal(error: &Error) -> Option<(String, String)> {
     }
 }
 
-/// `services.a.ports[0].target` as the schema has it.
+/// Converts a concrete path such as `services.a.ports[0].target` to its schema path, `services.*.ports.target`.
 fn general(path: &str, known: &[String]) -> String {
     let plain: String = path
         .split('[')
@@ -185,7 +186,7 @@ enum Verdict {
     Refused(String),
 }
 
-/// Judges every key below one sample.
+/// Classifies every key in one sample as supported, rejected or without effect.
 fn judge(
     target: &str,
     sample: &Value,
@@ -255,7 +256,7 @@ fn known() -> Vec<String> {
     attributes().into_iter().filter(|path| sections.iter().any(|section| path.starts_with(section))).collect()
 }
 
-/// The page's tables: one row a key of a service or a resource, with what is below it.
+/// Renders the tables for the page, with one row per service or resource key, including its nested keys.
 fn tables(known: &[String], verdicts: &BTreeMap<String, Verdict>, notes: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     for (section, title) in [

@@ -1,4 +1,4 @@
-//! What `config` prints, stage by stage, as Docker Compose 5 prints it.
+//! Checks that the output of `config` matches Docker Compose 5, with and without the optional stages.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
@@ -160,7 +160,7 @@ fn the_report_names_every_attribute() {
     }
 }
 
-/// Of several files, with what the options change: the canonical form.
+/// Loads the files with options modified by `change`, and returns the canonical YAML.
 fn config(text: &[(&str, &str)], change: impl FnOnce(&mut LoadOptions)) -> String {
     load(&options(change), &files(text)).unwrap().project.config_yaml()
 }

@@ -1,8 +1,8 @@
-//! Cases from the Compose Specification's public suites: what must be accepted, with its canonical form, and what must
-//! be refused.
+//! Runs cases from the Compose Specification's public test suites: files that must load with a given canonical form,
+//! and files that must be rejected.
 //!
-//! `tests/cases/ID/` holds `case.json` (arguments, environment, expectation), `proj/` (the input) and `expected.json`.
-//! All of them must pass, and so must those of the directory that COMPOSE_CASES names, but for [`WRONG`]:
+//! Each `tests/cases/ID/` contains `case.json` (arguments, environment and expected result), `proj/` (the input) and
+//! `expected.json`. All cases must pass except those in [`WRONG`]. To run an additional directory of cases:
 //! `COMPOSE_CASES=DIR cargo test -p compose-spec --test conformance`.
 #![allow(clippy::unwrap_used)]
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 const ROOT: &str = "/conformance/proj";
 
-/// A case's files, as if they stood at [`ROOT`].
+/// The files of a case, mounted in memory at [`ROOT`].
 #[derive(Default)]
 struct Memory(HashMap<PathBuf, Vec<u8>>);
 
@@ -71,7 +71,7 @@ fn options(case: &Value) -> LoadOptions {
     }
 }
 
-/// Drops what carries no meaning: null, `{}` and `[]` as values of mappings.
+/// Removes mapping entries whose value is null, `{}` or `[]`, because they do not affect the comparison.
 fn prune(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -90,7 +90,7 @@ fn prune(value: &mut Value) {
     }
 }
 
-/// A network without options means something: it is marked before pruning.
+/// Normalizes a project for comparison. Networks without options are significant, so they get a marker before pruning.
 fn canonical(mut value: Value) -> Value {
     for service in value["services"].as_object_mut().into_iter().flat_map(|map| map.values_mut()) {
         for network in
@@ -127,7 +127,7 @@ fn difference(path: &str, expected: &Value, got: &Value, out: &mut Vec<String>) 
     }
 }
 
-/// `None` when the case passes or isn't about Compose.
+/// Runs one case. Returns `None` if the directory does not contain a Compose case.
 fn run(directory: &Path) -> Option<Result<(), String>> {
     let case: Value = serde_json::from_slice(&std::fs::read(directory.join("case.json")).ok()?).ok()?;
     if case["kind"] != "compose" {
@@ -171,7 +171,7 @@ fn run_all(directory: &Path) -> (usize, Vec<String>) {
     (total, failures)
 }
 
-/// Cases whose expectation contradicts the specification, and how.
+/// Cases whose expected result contradicts the specification, each with the reason.
 const WRONG: [(&str, &str); 2] = [
     (
         "compose-e2e-pkg-e2e-testdata-TestRawEnvFile-compose-c93bd1",

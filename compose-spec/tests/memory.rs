@@ -1,4 +1,5 @@
-//! Memory that loading takes: linear in the text. Counted by the allocator, so it is the same on every machine.
+//! Checks that the memory used by loading is linear in the input size. Bytes are counted in the allocator, so the
+//! result is the same on every machine.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -7,24 +8,24 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use compose_spec::{FileError, Files, LoadOptions, load};
 
-/// Counts bytes that are held, and the most that ever were.
+/// An allocator that tracks the current and peak number of allocated bytes.
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
-// SAFETY: every call is passed on to the system's allocator unchanged; counting allocates nothing.
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let held = HELD.fetch_add(layout.size(), Relaxed) + layout.size();
         PEAK.fetch_max(held, Relaxed);
-        // SAFETY: the caller keeps the contract of `alloc`.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         HELD.fetch_sub(layout.size(), Relaxed);
-        // SAFETY: the caller keeps the contract of `dealloc`.
+        // SAFETY: the caller upholds the contract of `dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -40,7 +41,7 @@ impl Files for One {
     }
 }
 
-/// Anchors, merge keys, `extends`, variables; every service as large as the others.
+/// Generates a Compose file with equally sized services that use anchors, merge keys, `extends` and variables.
 fn text(services: usize) -> Vec<u8> {
     let mut text = String::from(
         "x-common: &common\n  restart: always\n  logging: {driver: local, options: {max-size: 10m}}\n\
@@ -58,7 +59,7 @@ fn text(services: usize) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// The most that loading holds at once, above what was there.
+/// Returns the peak number of bytes allocated while loading and printing a project, above the baseline.
 fn peak(services: usize) -> usize {
     let files = One(text(services));
     let options = LoadOptions { working_dir: "/shop".into(), ..LoadOptions::default() };
@@ -72,7 +73,7 @@ fn peak(services: usize) -> usize {
 
 #[test]
 fn memory_is_linear_in_the_text() {
-    // The first one fills what is made once.
+    // Warm up, so that one-time allocations are not measured.
     peak(10);
     let (small, large) = (peak(200), peak(2000));
     println!("peak bytes: 200 services {small}, 2000 services {large}");

@@ -1,4 +1,4 @@
-//! What a load reports for the confirmation of remote files: variables, files, references and privileges.
+//! Tests the data that a load reports for confirming remote files: variables, files, references and privileges.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use compose_spec::{Errors, FileError, Files, LoadOptions, Loaded};
 
-/// Files in memory. It refuses references that contain a variable, and records what is fetched.
+/// In-memory files. Rejects references that contain a variable, and records what is fetched.
 struct Memory<'a> {
     files: &'a [(&'a str, &'a str)],
     fetched: RefCell<Vec<String>>,

@@ -1,5 +1,5 @@
-//! Laws of loading, over projects put together at random from samples of every attribute: what is printed loads as the same
-//! project, and an override file that says nothing changes nothing. `make mutate` mutates such projects for a minute.
+//! Property tests over random projects built from samples of every attribute. The printed config must load as the same
+//! project, and an empty override file must change nothing. `make mutate` fuzzes such projects for a minute.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ fn project(files: &Memory) -> Result<Project, String> {
 
 type Sample = (String, Value);
 
-/// Samples of attributes of services, and of what other parts of a file hold.
+/// Returns the samples of service attributes and the samples of top-level resources.
 fn samples() -> (Vec<Sample>, Vec<Sample>) {
     let (mut services, mut others) = (Vec::new(), Vec::new());
     for line in include_str!("attributes.tsv").lines() {
@@ -47,7 +47,7 @@ fn samples() -> (Vec<Sample>, Vec<Sample>) {
     (services, others)
 }
 
-/// Some services, each with some attributes, and something of the rest.
+/// Generates projects with a few services, each with random attributes, and some top-level resources.
 fn projects() -> impl Strategy<Value = Value> {
     let (services, others) = samples();
     let service = prop::sample::subsequence(services, 0..6);
@@ -76,10 +76,11 @@ proptest! {
     #[test]
     fn what_is_printed_loads_as_the_same_project(document in projects()) {
         let first = project(&files(&[("compose.yaml", &document.to_string())]));
-        // Some samples exclude each other.
+        // Some samples are mutually exclusive.
         let Ok(first) = first else { return Ok(()) };
         let json = first.config_json().to_string();
-        // The reference writes these devices in words that it doesn't read, in JSON alone.
+        // Docker Compose's JSON output capitalizes the `blkio_config` device keys and cannot be loaded back, so test
+        // only YAML in that case.
         let texts = if json.contains("\"Path\":") { vec![first.config_yaml()] } else { vec![first.config_yaml(), json] };
         for text in texts {
             let again = project(&files(&[("compose.yaml", &text)]));
@@ -106,7 +107,8 @@ proptest! {
     }
 }
 
-/// Nothing panics, and nothing takes long, whatever becomes of the text of a project. `FUZZ_SECONDS` is how long it is tried.
+/// Mutates the text of projects at random and checks that loading neither panics nor hangs. `FUZZ_SECONDS` sets the
+/// duration.
 #[test]
 fn mutated_projects_end_in_a_project_or_in_errors() {
     let seconds = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(5);

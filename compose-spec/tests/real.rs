@@ -1,5 +1,5 @@
-//! Compose files as people write them: they load, their canonical form is kept beside them, and everything but `build` is carried out.
-//! `ORCA_BLESS=1 cargo test -p compose-spec --test real` writes the canonical forms anew.
+//! Tests realistic Compose files. Each must load, match the canonical form stored next to it, and translate without
+//! errors except for `build`. `ORCA_BLESS=1 cargo test -p compose-spec --test real` regenerates the canonical forms.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ impl Files for Memory {
     }
 }
 
-/// The text as the only Compose file of a directory that has what the files beside this test name.
+/// Builds a directory with `text` as its only Compose file, plus the files that the samples reference.
 fn directory(text: &str) -> Memory {
     let file = |name: &str, text: &str| (Path::new("/srv/app").join(name), text.as_bytes().to_vec());
     Memory(HashMap::from([

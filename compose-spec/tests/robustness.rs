@@ -1,4 +1,5 @@
-//! Whatever the input, loading ends in a project or in errors; and what a project prints loads again as the same project.
+//! Checks that loading any input yields a project or errors without panicking, and that a printed project loads as the
+//! same project.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
-//! Tar archives as image layers, as `docker save` archives and as the input of `cp`. Needs root, as unpacking does.
+//! Fuzzes tar archives as image layers, as `docker save` archives and as the input of `cp`. Requires root, because
+//! unpacking does.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +12,8 @@ use image::{Limits, Store, Unpacker};
 const BLOCK: usize = 512;
 const CHECKSUM: std::ops::Range<usize> = 148..156;
 
-/// Unpacks `data` in all three ways and checks that nothing outside the destination changes.
+/// Unpacks `data` as a layer, as a saved image and as `cp` input, and checks that nothing outside the destination
+/// changes.
 pub fn run(data: &[u8]) {
     let archive = with_valid_checksums(data);
     let dir = tempfile::tempdir().unwrap();
@@ -39,7 +41,8 @@ pub fn run(data: &[u8]) {
     assert_eq!(names(&data_dir), ["image"]);
 }
 
-/// `scripts/fuzz` mounts everything else read-only, so `EROFS` means that a write left the destination.
+/// Checks that the error is not `EROFS`. `scripts/fuzz` mounts everything else read-only, so `EROFS` means that a write
+/// escaped the destination.
 fn check<T>(result: image::Result<T>) {
     if let Err(error) = result {
         assert!(!error.to_string().contains("Read-only file system (os error"), "{error}");

@@ -1,10 +1,10 @@
-//! Compose files, with overrides, includes and env files.
+//! Fuzzes Compose files, including overrides, includes and env files.
 
 use std::path::Path;
 
 use compose_spec::{FileError, Files, LoadOptions, TranslateOptions, load, translate};
 
-/// The files of a project. An input holds their contents in this order, separated by NUL bytes.
+/// The file names of a project. A fuzz input contains their contents in this order, separated by NUL bytes.
 const NAMES: [&str; 4] = ["compose.yaml", "compose.override.yaml", "other.yaml", ".env"];
 
 struct Project<'a>(&'a [u8]);

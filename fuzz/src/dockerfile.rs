@@ -1,4 +1,4 @@
-//! Dockerfiles and `.dockerignore` files.
+//! Fuzzes Dockerfiles and `.dockerignore` files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

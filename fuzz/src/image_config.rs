@@ -1,4 +1,4 @@
-//! Image configurations, manifests, indexes and references.
+//! Fuzzes image configurations, manifests, indexes and references.
 
 use image::Reference;
 use image::dockerfile::{Span, parse_trigger};

@@ -1,7 +1,7 @@
 //! Coverage-guided fuzz targets for everything that parses untrusted input.
 //!
-//! Each module has a `run` function that takes arbitrary bytes and panics if it finds a bug. `scripts/fuzz` drives them with
-//! libFuzzer (`cargo fuzz`). The test below replays `corpus/`, which holds seeds and the inputs of fixed bugs.
+//! Each module has a `run` function that takes arbitrary bytes and panics if it finds a bug. `scripts/fuzz` drives them
+//! with libFuzzer (`cargo fuzz`). The test below replays `corpus/`, which holds seeds and the inputs of fixed bugs.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a panic is how a fuzz target reports a bug")]
 

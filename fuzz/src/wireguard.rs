@@ -1,4 +1,5 @@
-//! Packets of the WireGuard mesh: datagrams from strangers, decrypted packets from peers, and offloaded packets from containers.
+//! Fuzzes the WireGuard mesh with datagrams from unauthenticated senders, decrypted packets from peers, and offloaded
+//! packets from containers.
 
 use std::net::Ipv6Addr;
 
@@ -13,7 +14,8 @@ const MTU: usize = 1420;
 const PEER: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0, 0, 0, 0, 0, 0, 1);
 const LOCAL: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0, 0, 0, 0, 0, 0, 2);
 
-/// Reads `data` as packets, each preceded by its big-endian 16-bit length, and passes them down all three paths.
+/// Splits `data` into packets, each preceded by its big-endian 16-bit length, and passes each one through the three
+/// input paths: UDP socket, peer and TUN device.
 pub fn run(data: &[u8]) {
     let mut packets = Vec::new();
     let mut rest = data;
@@ -25,7 +27,8 @@ pub fn run(data: &[u8]) {
     packets.iter().for_each(|packet| from_stranger(packet));
     from_peer(&packets);
     for packet in packets {
-        // What one node segments, the next one coalesces. This also provides packets with valid checksums.
+        // The receiving node coalesces the segments that the sender produced. This also provides packets with valid
+        // checksums.
         let segments = from_device(packet);
         from_peer(&segments.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
@@ -40,7 +43,7 @@ fn from_stranger(datagram: &[u8]) {
     }
 }
 
-/// Follows a batch of decrypted packets to the point where they are written to the TUN device.
+/// Processes a batch of decrypted packets up to the point where they would be written to the TUN device.
 fn from_peer(packets: &[&[u8]]) {
     let buffer = packets.concat();
     let mut coalescer = Coalescer::new(true);
@@ -65,7 +68,7 @@ fn from_peer(packets: &[&[u8]]) {
     });
 }
 
-/// Segments a packet that starts with a `virtio_net_hdr`, and returns the first segments.
+/// Segments a packet that starts with a `virtio_net_hdr`, and returns the first 64 segments.
 fn from_device(packet: &[u8]) -> Vec<Vec<u8>> {
     let _ = frame::strip(&mut packet.to_vec(), packet.len());
     let mut buffer = [packet, &[0; SLACK]].concat();

@@ -1,4 +1,4 @@
-//! The messages of a worker's session, followed from the wire through validation into the leader's decisions.
+//! Fuzzes the session messages of a worker, from decoding through validation to the leader's reconciliation.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -25,7 +25,8 @@ static CLUSTER: LazyLock<Leader> = LazyLock::new(Leader::with_two_workers);
 
 /// Reads `data` as length-delimited `AgentMessage`s from one worker.
 ///
-/// Random ids would never match, so the length of a task id selects a task, and an empty network id means the stack's network.
+/// Random IDs would never match, so the length of a task ID selects a task, and an empty network ID refers to the
+/// stack's network.
 pub fn run(mut data: &[u8]) {
     let mut leader = CLUSTER.clone();
     for _ in 0..MAX_MESSAGES {
@@ -44,7 +45,7 @@ pub fn run(mut data: &[u8]) {
     }
     invariants::check(&leader.state).unwrap();
     let _ = (assignments(&leader.state, WORKER.node), assignments(&leader.state, OTHER_NODE));
-    // A state that cannot be read back would keep every manager from starting.
+    // A state that cannot be decoded would prevent every manager from starting.
     codec::decode_state(&codec::encode_state(&leader.state)).unwrap();
 }
 
@@ -104,7 +105,7 @@ impl Leader {
         Command::ReportStatuses { node: WORKER.node, reports: reports.into_iter().filter_map(validate).collect() }
     }
 
-    /// Passes commands through the log's encoding and applies them. Returns whether the state accepted them.
+    /// Round-trips commands through the Raft log encoding and applies them. Returns whether they were accepted.
     fn commit(&mut self, commands: Vec<Command>) -> bool {
         self.now = Timestamp(self.now.0 + 1_000_000_000);
         let entry = codec::decode_entry(&codec::encode_entry(&Entry::new(self.now, commands))).unwrap();

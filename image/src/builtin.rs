@@ -1,4 +1,4 @@
-//! Images that the program itself provides: one static binary as a root filesystem.
+//! Built-in images, whose root filesystem consists of one static binary.
 
 use std::io::{self, Read};
 
@@ -13,18 +13,21 @@ use crate::reference::Reference;
 use crate::rfc3339;
 use crate::store::Store;
 
-/// The label that tells which binary the image was made from.
+/// The label that identifies the binary from which the image was built.
 pub const MARKER_LABEL: &str = "orca.builtin.marker";
 
 const PASSWD: &str = "root:x:0:0:root:/:/orca\nnobody:x:65534:65534:nobody:/:/orca\n";
 const GROUP: &str = "root:x:0:\nnogroup:x:65534:\n";
 
-/// Makes `name` mean an image of `binary` (of `size` bytes) at `/orca`, with `/tmp`, `/data`, and `/etc/passwd` and
-/// `group`. If `name` already means an image with the label [`MARKER_LABEL`]=`marker`, `binary` isn't even read: `marker`
-/// must change when the binary or `config` does (a build id, or size and mtime). `now` is in seconds since the epoch.
+/// Imports `binary` (`size` bytes) as an image tagged `name`. The image contains the binary at `/orca`, plus `/tmp`,
+/// `/data`, `/etc/passwd` and `/etc/group`.
+///
+/// If `name` already refers to an image whose [`MARKER_LABEL`] equals `marker`, `binary` is not read. `marker` must
+/// therefore change whenever the binary or `config` changes; use a build ID, or size and mtime. `now` is in seconds
+/// since the Unix epoch.
 ///
 /// # Errors
-/// What [`Store::import`] returns; [`Error::Io`] if `binary` is shorter than `size`.
+/// Returns the errors of [`Store::import`], or [`Error::Io`] if `binary` is shorter than `size`.
 pub fn import_static_binary(
     store: &Store,
     name: &Reference,
@@ -59,7 +62,7 @@ pub fn import_static_binary(
     )
 }
 
-/// The layer: always the same bytes for the same binary.
+/// Writes the layer archive. The same binary always produces the same bytes.
 fn archive(binary: impl Read, size: u64, writer: impl io::Write) -> io::Result<()> {
     let mut tar = tar::Builder::new(writer);
     for (path, mode) in [("data/", 0o755), ("etc/", 0o755), ("tmp/", 0o1777)] {

@@ -1,4 +1,4 @@
-//! Content digests: sha256, as in the OCI image specification's "descriptor" chapter.
+//! SHA-256 content digests, as defined in the "descriptor" chapter of the OCI image specification.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -13,19 +13,19 @@ use crate::error::{Error, Result};
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// The digest of `bytes`.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Digest {
         let mut hasher = Hasher::new();
         hasher.update(bytes);
         hasher.finish()
     }
 
-    /// The 64 hex digits without the algorithm.
+    /// Returns the 64 hex digits without the algorithm prefix.
     pub fn hex(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The first 12 hex digits, as Docker's tables show ids.
+    /// Returns the first 12 hex digits, the short ID that Docker displays.
     pub fn short(&self) -> String {
         self.hex()[..12].to_owned()
     }
@@ -33,7 +33,7 @@ impl Digest {
     /// Parses the 64 hex digits that follow `sha256:`.
     ///
     /// # Errors
-    /// [`Error::InvalidDigest`] unless they are 64 lower-case hex digits.
+    /// Returns [`Error::InvalidDigest`] unless `hex` is 64 lower-case hex digits.
     pub fn from_hex(hex: &str) -> Result<Digest> {
         let invalid = |reason| Error::InvalidDigest { text: hex.to_owned(), reason };
         if hex.len() != 64 {
@@ -97,8 +97,8 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// The chain ids of a stack of layers, bottom first: `chain(0) = diff(0)`, `chain(n) = sha256(chain(n-1) " " diff(n))`
-/// (OCI image specification, "Layer ChainID").
+/// Returns the chain IDs of a stack of layers, bottom first. `chain(0) = diff(0)` and `chain(n) = sha256(chain(n-1) " "
+/// diff(n))` (OCI image specification, "Layer ChainID").
 pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chain: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff in diff_ids {
@@ -111,7 +111,7 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     chain
 }
 
-/// A running sha256 and byte count.
+/// An incremental SHA-256 hasher that also counts bytes.
 pub(crate) struct Hasher {
     context: ring::digest::Context,
     size: u64,
@@ -138,7 +138,7 @@ impl Hasher {
     }
 }
 
-/// Hashes all that is read through it.
+/// A reader that hashes all bytes read through it.
 pub(crate) struct HashingReader<R> {
     inner: R,
     hasher: Hasher,
@@ -149,7 +149,7 @@ impl<R: Read> HashingReader<R> {
         HashingReader { inner, hasher: Hasher::new() }
     }
 
-    /// The digest and size of what went through.
+    /// Returns the digest and size of the bytes read.
     pub(crate) fn finish(self) -> (Digest, u64) {
         let size = self.hasher.size();
         (self.hasher.finish(), size)
@@ -164,10 +164,10 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
-/// Bytes that are read at once of what nobody looks at but on the way.
+/// Buffer size, in bytes, for streams that are only hashed or copied.
 pub(crate) const PIECE: usize = 256 << 10;
 
-/// Reads all that there is, for those whom it passes.
+/// Reads `source` to the end and discards the data, so that wrapping readers such as hashers see all of it.
 pub(crate) fn drain(mut source: impl Read) -> io::Result<()> {
     let mut buffer = vec![0; PIECE];
     loop {

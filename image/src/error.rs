@@ -1,4 +1,4 @@
-//! The one error type of the image room.
+//! The error type of the image crate.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use crate::digest::Digest;
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What can go wrong with images. Each message says what failed, on what, and why.
+/// An error from an image operation. Each message states what failed, on what, and why.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("invalid reference format: {text:?}: {reason}")]
@@ -85,8 +85,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Wraps an I/O error with what was being done; an [`Error`] that travelled inside `source` (from one of this
-    /// crate's own readers) comes out as itself.
+    /// Wraps an I/O error with the action that failed. If `source` already wraps an [`Error`] from one of this crate's
+    /// readers, returns that error unchanged.
     pub(crate) fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
         match source.into().downcast::<Error>() {
             Ok(own) => own,
@@ -94,7 +94,8 @@ impl Error {
         }
     }
 
-    /// Whether what was given is to blame: it would fail in the same way on any node, and at any time.
+    /// Returns whether the input is invalid, so that the operation would fail the same way on any node and on any
+    /// retry.
     pub fn is_invalid(&self) -> bool {
         matches!(
             self,
@@ -118,7 +119,7 @@ impl Error {
         )
     }
 
-    /// Whether there is no room on a disk.
+    /// Returns whether the error was caused by a full disk.
     pub(crate) fn is_full(&self) -> bool {
         match self {
             Error::DiskFull { .. } => true,
@@ -141,7 +142,7 @@ impl Error {
 }
 
 impl From<Error> for io::Error {
-    /// Lets an [`Error`] pass through `std::io::Read`; [`Error::io`] unpacks it again.
+    /// Lets an [`Error`] pass through `std::io::Read`. [`Error::io`] unwraps it again.
     fn from(error: Error) -> io::Error {
         io::Error::new(io::ErrorKind::InvalidData, error)
     }

@@ -1,21 +1,22 @@
-//! What can be deleted: pure decisions over the images there are.
+//! Decides which blobs and snapshots garbage collection can delete. Pure.
 
 use std::collections::BTreeSet;
 
 use crate::digest::{Digest, chain_ids};
 use crate::manifest::Manifest;
 
-/// What one image keeps alive.
+/// The blobs and snapshots that one image references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
-    /// Manifest, config and layers.
+    /// Digests of the manifest, config and layers.
     pub blobs: BTreeSet<Digest>,
-    /// The chain ids of its layers.
+    /// Chain IDs of the image's layers.
     pub snapshots: BTreeSet<Digest>,
 }
 
 impl Holdings {
-    /// What the image with this manifest (itself stored as `manifest_digest`) and these diff ids holds.
+    /// Collects the references of the image with this manifest and these diff IDs. `manifest_digest` is the digest of
+    /// the manifest itself.
     pub fn of(manifest_digest: Digest, manifest: &Manifest, diff_ids: &[Digest]) -> Holdings {
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         Holdings {
@@ -25,15 +26,15 @@ impl Holdings {
     }
 }
 
-/// What to delete.
+/// The blobs and snapshots to delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub blobs: BTreeSet<Digest>,
     pub snapshots: BTreeSet<Digest>,
 }
 
-/// Blobs and snapshots on disk that no image holds. `in_use` are chain ids of containers' lower directories: they stay
-/// whatever became of their image.
+/// Returns the blobs and snapshots on disk that no image references. `in_use` contains the chain IDs of containers'
+/// lower directories, which are kept even if their image was removed.
 pub fn plan(
     images: &[Holdings],
     in_use: &BTreeSet<Digest>,

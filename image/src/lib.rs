@@ -1,34 +1,35 @@
-//! Images on a node: from an archive to the lower directories of a container's overlay mount.
+//! Image storage for a node, from an archive to the lower directories of a container's overlay mount.
 //!
-//! Synchronous code, but for [`registry`]: the agent calls it from blocking threads, and layers are unpacked in child processes.
+//! All code except [`registry`] is synchronous. The agent calls it from blocking threads, and layers are unpacked in
+//! child processes.
 //!
-//! | module | | what it is |
+//! | module | kind | purpose |
 //! |---|---|---|
-//! | [`reference`] | pure | `name[:tag][@digest]`, Docker's normalisation |
-//! | [`manifest`] | pure | OCI and Docker manifests, indexes, configs, platforms |
-//! | [`dockerfile`] | pure | Dockerfiles, and the config instructions of `--change` |
-//! | [`build`] | shell | what COPY and ADD take and write, and what steps are known by |
-//! | [`gc`] | pure | which blobs and snapshots nothing holds |
-//! | [`catalog`] | pure | names to images: tagging, lookup, Docker's removal rules |
-//! | [`content`] | shell | content-addressed blobs, verified on write and read |
-//! | `archive` | shell | hostile tars, gzip and zstd, bounded |
-//! | [`snapshot`] | shell | layers unpacked into overlayfs lower directories |
-//! | [`rootfs`] | shell | the merged view of layers: read a file, copy a tree |
-//! | [`tree`] | shell | file trees that others change meanwhile, into archives and back; what differs from layers |
-//! | [`store`] | shell | all of it together: import, load, inspect, remove, prepare, collect |
-//! | [`layout`] | shell | OCI layouts in directories and archives |
-//! | [`registry`] | shell | pull and push, with pure parts of their own |
-//! | [`permissions`] | shell | directories and files that other users of the host cannot read |
-//! | [`builtin`] | shell | images that the program itself provides |
+//! | [`reference`] | pure | `name[:tag][@digest]` with Docker's normalization |
+//! | [`manifest`] | pure | OCI and Docker manifests, indexes, configs and platforms |
+//! | [`dockerfile`] | pure | Dockerfiles and the config instructions of `--change` |
+//! | [`build`] | I/O | file selection and layers for COPY and ADD; cache keys |
+//! | [`gc`] | pure | finds unreferenced blobs and snapshots |
+//! | [`catalog`] | pure | maps names to images: tagging, lookup, Docker's removal rules |
+//! | [`content`] | I/O | content-addressed blobs, verified on write and read |
+//! | `archive` | I/O | reads untrusted tar, gzip and zstd streams within limits |
+//! | [`snapshot`] | I/O | unpacks layers into overlayfs lower directories |
+//! | [`rootfs`] | I/O | merged view of layers: read a file, copy a tree |
+//! | [`tree`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
+//! | [`store`] | I/O | combines the above: import, load, inspect, remove, prepare, garbage-collect |
+//! | [`layout`] | I/O | OCI layouts in directories and archives |
+//! | [`registry`] | I/O | pull and push; some submodules are pure |
+//! | [`permissions`] | I/O | directories and files that other users of the host cannot read |
+//! | [`builtin`] | I/O | images that the `orca` binary provides |
 //!
-//! On disk, below the node's data directory (see [`store`] for what each holds):
+//! Layout under the node's data directory (see [`store`] for details):
 //!
 //! ```text
-//! image/lock                      held by the one process that owns the directory
+//! image/lock                      held by the process that owns the directory
 //! image/index.json                names and images, version 1
-//! image/blobs/sha256/<hex>        manifests, configs, layers as they came
+//! image/blobs/sha256/<hex>        manifests, configs and layers, as received
 //! image/snapshots/<chain id>/fs   unpacked layers
-//! image/staging/                  what isn't whole yet; emptied on open
+//! image/staging/                  incomplete data; emptied on open
 //! ```
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -65,5 +66,5 @@ pub use rootfs::MergedRoot;
 pub use snapshot::{Unpacker, unpack_main};
 pub use store::Store;
 
-/// What an image store has on disk, each with the version that this release writes. It reads those before, too.
+/// The image store's on-disk formats, each with the version that this release writes. Earlier versions can be read too.
 pub const FORMATS: &[(&str, u32)] = &[("the catalog of images", catalog::VERSION as u32)];

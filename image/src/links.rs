@@ -1,23 +1,22 @@
-//! Symbolic links, followed by text inside a tree that somebody can look into. Pure.
+//! Resolves symlinks within a file tree, reading each link through a callback. Pure.
 
-/// As many symlinks as Linux follows.
+/// Maximum number of symlinks to follow, as in Linux.
 pub const SYMLINK_LIMIT: usize = 40;
 
-/// Why a path leads nowhere.
+/// The error returned when a path cannot be resolved.
 #[derive(Debug)]
 pub enum Stop<E> {
-    /// Links that lead to each other, or too many of them.
+    /// The path has a symlink loop, or too many symlinks.
     TooMany,
-    /// It could not be looked at.
+    /// The callback failed to read a path.
     Failed(E),
 }
 
-/// Where `path` leads when every link in it is followed inside the tree, as far as it exists: what is missing is appended as it
-/// is. With `last`, a link at the end is followed too. `link` tells where what is at a path leads, if it is a link. Paths have no
-/// slash at either end; nothing is above the tree's root.
+/// Resolves the symlinks in `path` without leaving the tree. Components that do not exist are appended unchanged. A
+/// symlink in the final component is followed only if `last` is set.
 ///
-/// # Errors
-/// [`Stop`].
+/// `link` returns the target if the given path is a symlink. Paths have no leading or trailing slash, and `..` stops at
+/// the root.
 pub fn follow<E>(
     path: &[u8],
     last: bool,

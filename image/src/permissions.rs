@@ -1,7 +1,7 @@
-//! Keeps directories and files away from the other users of the host.
+//! Protects directories and files from other users of the host.
 //!
 //! Unpacked layers contain setuid programs, and state files contain the environment of containers (moby CVE-2021-41091,
-//! containerd CVE-2021-41103). Each function also corrects a path that already exists with a wider mode.
+//! containerd CVE-2021-41103). Each function also corrects an existing path whose mode is too permissive.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;

@@ -1,6 +1,7 @@
-//! Points in time as RFC 3339 text in UTC, the form of `created` in image configs.
+//! RFC 3339 timestamps in UTC, as used by the `created` field of image configs.
 
-/// Formats `seconds` since 1970-01-01T00:00:00Z with `nanos`, as `2006-01-02T15:04:05.000000000Z`.
+/// Formats `seconds` since the Unix epoch and `nanos` as `2006-01-02T15:04:05.000000000Z`. The fraction is omitted if
+/// `nanos` is zero.
 pub fn format_utc(seconds: i64, nanos: u32) -> String {
     let (year, month, day) = civil_from_days(seconds.div_euclid(86_400));
     let second_of_day = seconds.rem_euclid(86_400);
@@ -11,7 +12,7 @@ pub fn format_utc(seconds: i64, nanos: u32) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z")
 }
 
-/// The proleptic Gregorian date of a day number, by Howard Hinnant's `civil_from_days`
+/// Converts days since the Unix epoch to a proleptic Gregorian date, using Howard Hinnant's `civil_from_days`
 /// (<https://howardhinnant.github.io/date_algorithms.html>).
 fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;
@@ -26,7 +27,8 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     (year, month, day)
 }
 
-/// Reads `2006-01-02T15:04:05[.fraction]Z` or with `+hh:mm` instead of `Z`: seconds since 1970-01-01T00:00:00Z.
+/// Parses `2006-01-02T15:04:05[.fraction]Z` into seconds since the Unix epoch. An offset such as `+hh:mm` may replace
+/// the `Z`.
 pub fn parse_utc(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let number = |text: &str, digits: usize| -> Option<i64> {
@@ -51,7 +53,7 @@ pub fn parse_utc(text: &str) -> Option<i64> {
     is_date.then(|| days_from_civil(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset)
 }
 
-/// The day number of a proleptic Gregorian date, the reverse of [`civil_from_days`].
+/// Converts a proleptic Gregorian date to days since the Unix epoch. The inverse of [`civil_from_days`].
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = year - i64::from(month <= 2);
     let era = year.div_euclid(400);

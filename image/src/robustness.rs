@@ -1,6 +1,8 @@
-//! Hostile input: a table of archives that are refused by name, and mutated ones that must not do worse than be refused.
+//! Tests with hostile input: crafted archives that must be rejected with a specific error, and randomly mutated input
+//! that may cause nothing worse than an error.
 //!
-//! `make mutate` runs the mutations for longer: `FUZZ_ROUNDS` times as many, from the seed `SEED`. A failure prints both.
+//! `make mutate` runs the mutation tests for longer. `FUZZ_ROUNDS` multiplies the number of rounds, and `SEED` sets the
+//! seed. A failure prints both.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -30,7 +32,7 @@ fn archive(entries: &[Entry]) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-/// Unpacks an archive as a layer into a directory of its own.
+/// Unpacks an archive as a layer into a new temporary directory under `dir`.
 fn unpack(dir: &Path, archive: &[u8], limits: Limits) -> Result<()> {
     let blob = dir.join("blob");
     std::fs::write(&blob, archive).unwrap();
@@ -77,13 +79,13 @@ fn hostile_layers_are_refused_by_name() {
         let error = unpack(dir.path(), &archive(&entries), limits).expect_err(what).to_string();
         assert!(error.contains(reason), "{what}: {error}");
     }
-    // Links out of the root are kept as they are, and nothing is written through them.
+    // Symlinks that point outside the root are stored unchanged, and nothing is written through them.
     let out = dir.path().join("out");
     std::fs::create_dir(&out).unwrap();
     let through = vec![link("l", out.to_str().unwrap()), file("l/x")];
     assert!(unpack(dir.path(), &archive(&through), limits).is_err());
     assert_eq!(std::fs::read_dir(&out).unwrap().count(), 0);
-    // The nodes that distributions put into /dev are no harm.
+    // The device nodes that distributions put in `/dev` are harmless and are accepted.
     unpack(dir.path(), &archive(&[entry("dev/null", Kind::CharDevice(1, 3))]), limits).unwrap();
 }
 
@@ -110,7 +112,7 @@ fn damaged_archives_are_refused_by_name() {
         let error = unpack_in_process(&layer, into.path(), Limits::default()).unwrap_err();
         assert!(matches!(error, Error::DigestMismatch { .. }), "{error}");
     }
-    // A huge extended header is refused before it is read.
+    // An oversized extended header is rejected before it is read.
     let mut huge = entry("huge", Kind::File(0));
     huge.xattrs = vec![(b"user.x".to_vec(), vec![b'x'; 2 << 20])];
     assert!(TarWriter::new(std::io::sink()).entry(&huge).unwrap_err().to_string().contains("1 MiB"));
@@ -133,7 +135,7 @@ fn extract_into(dir: &Path, entries: &[Entry], within: Within, requested: Option
     extract(&archive(entries)[..], &Root::open(dir)?, b"", options).map(drop)
 }
 
-/// containerd CVE-2021-32760 and CVE-2025-47290, moby CVE-2021-41089, tar-rs CVE-2026-33056.
+/// Regression test for containerd CVE-2021-32760 and CVE-2025-47290, moby CVE-2021-41089, and tar-rs CVE-2026-33056.
 #[test]
 fn entries_over_symlinks_do_not_change_host_files() {
     use std::os::unix::fs::MetadataExt;
@@ -176,7 +178,7 @@ fn entries_over_symlinks_do_not_change_host_files() {
     }
 }
 
-/// `orca cp` extracts into the parent directory of its destination, and a hostile node writes the archive.
+/// `orca cp` extracts into the parent directory of its destination, and the archive may come from a hostile node.
 #[test]
 fn copy_from_a_container_writes_only_the_requested_name() {
     let dir = tempfile::tempdir().unwrap();
@@ -197,7 +199,8 @@ fn copy_from_a_container_writes_only_the_requested_name() {
     assert_eq!(std::fs::read(dir.path().join("logs.key")).unwrap(), b"private");
 }
 
-/// tar-rs CVE-2026-33055 and tokio-tar CVE-2025-62518: a reader that prefers the ustar size sees hidden entries.
+/// Regression test for tar-rs CVE-2026-33055 and tokio-tar CVE-2025-62518: a reader that prefers the ustar size sees
+/// hidden entries.
 #[test]
 fn pax_size_overrides_the_header_size() {
     let hidden = archive(&[entry("hidden", Kind::File(0))]);
@@ -214,7 +217,8 @@ fn pax_size_overrides_the_header_size() {
     }
 }
 
-/// 10 GB of zeros in a few megabytes: refused at the size that its header says, before anything is written.
+/// 10 GB of zeros compressed to a few megabytes. The archive is rejected based on the size in its header, before
+/// anything is written.
 #[test]
 fn a_bomb_is_refused_before_it_goes_off() {
     let dir = tempfile::tempdir().unwrap();
@@ -236,14 +240,14 @@ fn a_bomb_is_refused_before_it_goes_off() {
     let store = crate::content::ContentStore::open(dir.path(), &dir.path().join("staging")).unwrap();
     let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a bomb was taken") };
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
-    // A copy is not told how large it is: it ends when too much has come of too little.
+    // A copy has no declared size, so extraction stops when the compression ratio gets too high.
     let (owner, conflicts, within) = (Owner::Caller, Conflicts::Refused, Within::Root);
     let options = ExtractOptions { owner, conflicts, keep_directories: false, within, rename: None };
     let error = extract(member.repeat(640).as_slice(), &Root::open(dir.path()).unwrap(), b"", options).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 }
 
-/// splitmix64: the same seed gives the same run.
+/// A splitmix64 generator. The same seed reproduces the same run.
 struct Random(u64);
 
 impl Random {
@@ -259,7 +263,8 @@ impl Random {
         usize::try_from(self.next() % limit.max(1) as u64).unwrap_or(0)
     }
 
-    /// A few changes: bytes flipped, blocks moved, cut, repeated, numbers replaced by edge cases.
+    /// Applies a few random mutations: flips bits, truncates, inserts, repeats or deletes bytes, or substitutes
+    /// edge-case values.
     fn mutate(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         for _ in 0..=self.below(4) {
@@ -285,7 +290,7 @@ impl Random {
         bytes
     }
 
-    /// Makes a mutated header's checksum right, so that what is behind it is reached.
+    /// Fixes the checksums of most mutated tar headers, so that the code after the checksum check is exercised.
     fn mend(&mut self, bytes: &mut [u8]) {
         for block in bytes.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
             if self.below(4) > 0 {
@@ -326,7 +331,7 @@ fn mutated_archives_do_no_harm() {
     for round in 0..count {
         let mut bytes = random.mutate(&whole);
         random.mend(&mut bytes);
-        // Whatever comes of it: an error, never more.
+        // The result does not matter, as long as nothing worse than an error happens.
         let _ = unpack(dir.path(), &bytes, limits);
         if round % 4 == 0 {
             let into = tempfile::tempdir_in(dir.path()).unwrap();
@@ -351,7 +356,7 @@ fn mutated_documents_and_names_do_no_harm() {
         let bytes = random.mutate(manifest);
         let _ = (Manifest::parse("manifest", &bytes), Index::parse("index", &bytes));
         if let Ok(found) = String::from_utf8_lossy(&random.mutate(name)).parse::<Reference>() {
-            // What was read is written and read as the same.
+            // A reference that parses must round-trip through its string form.
             assert_eq!(found.to_string().parse::<Reference>().unwrap(), found);
         }
     }

@@ -1,4 +1,5 @@
-//! Whatever a registry or an archive sends as a manifest, index, config or name is read or refused by name, in bounded time.
+//! Tests that any manifest, index, config or name from a registry or archive is either parsed or rejected with a
+//! specific error, in bounded time.
 #![allow(clippy::unwrap_used)]
 
 use image::manifest::{ImageConfig, Index, Manifest, Platform};
@@ -16,7 +17,7 @@ const CONFIG: &str = r#"{"created":"2024-01-02T03:04:05Z","architecture":"amd64"
     "Volumes":{"/data":{}},"ExposedPorts":{"80/tcp":{}},"Healthcheck":{"Test":["CMD","x"],"Interval":5}},"rootfs":{"type":"layers","diff_ids":[
     "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"]},"history":[{"created_by":"x","empty_layer":true}]}"#;
 
-/// A change of a document: bytes replaced, removed, doubled or put in.
+/// A mutation of a document: replaces, removes, repeats or inserts bytes.
 #[derive(Clone, Debug)]
 enum Mutation {
     Set(usize, u8),
@@ -86,7 +87,7 @@ proptest! {
     fn documents(mutations in mutations()) {
         if let Ok(manifest) = Manifest::parse("m", &mutated(MANIFEST, &mutations)) {
             prop_assert!(manifest.layers.len() <= image::manifest::LAYER_LIMIT);
-            // What was read is written so that it is read the same.
+            // A document that parses must round-trip through serialization.
             let again = serde_json::to_vec(&manifest).unwrap();
             prop_assert_eq!(Manifest::parse("m", &again).unwrap(), manifest);
         }

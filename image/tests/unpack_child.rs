@@ -1,4 +1,5 @@
-//! Unpacking in a child process: this program is both the daemon's side and, as `… unpack ORDER`, the child.
+//! Tests unpacking in a child process. This executable acts as the daemon and, when run as `… unpack REQUEST`, as the
+//! child.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -76,8 +77,8 @@ fn a_child_that_dies_is_an_error() {
     assert!(is_empty(&dir.path().join("image/staging")));
 }
 
-/// Two links lead through the root again and again, in another order each time, so that the names differ and the disk
-/// has little to do.
+/// Each path passes repeatedly through two symlinks to the root, in a different order. This yields many distinct long
+/// names with little disk I/O.
 fn no_number_of_long_names_takes_its_memory() {
     let dir = tempfile::tempdir().expect("directory");
     let links = ["0", "1"].map(|end| "n".repeat(98) + end);

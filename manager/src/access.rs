@@ -1,22 +1,21 @@
-//! Who may ask what of a manager over the network. Pure; [`crate::gate`] holds everybody to it.
+//! Authorization rules for requests to a manager. Pure. [`crate::gate`] enforces them on every request.
 
 use api::identity::Peer;
 use model::{Cluster, NodeId, NodeRole};
 
 use crate::state::State;
 
-/// Who asks.
+/// The authenticated identity behind a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// Root on this machine, over a socket of the daemon.
+    /// The root user on this machine, connected through a daemon socket.
     Local,
-    /// Somebody without a certificate.
+    /// A network client without a certificate.
     Stranger,
-    /// A node of the cluster.
+    /// A member of the cluster.
     Node {
-        /// Which.
         node: NodeId,
-        /// What it may do.
+        /// The role that the request is authorized with.
         role: NodeRole,
     },
 }
@@ -32,32 +31,34 @@ const CONTROL: &str = "/orca.control.v1.Control/";
 const JOURNAL: &str = "/orca.control.v1.Control/ReadJournal";
 const WATCH: &str = "/orca.control.v1.Control/WatchStack";
 
-/// Whether only the leader answers it; other managers pass it on.
+/// Returns whether only the leader serves the RPC at `path`. Other managers forward such requests.
 pub fn is_the_leaders(path: &str) -> bool {
     !path.starts_with(RAFT)
 }
 
-/// Whether all of its answer comes of an entry in the log, which only a true leader can have committed.
+/// Returns whether the RPC's response depends only on the log entry that it proposes. Only the real leader can commit
+/// that entry.
 pub fn only_proposes(path: &str) -> bool {
     matches!(path.strip_prefix(CONTROL), Some("CreateSecret" | "CreateConfig" | "RemoveSecret" | "RemoveConfig"))
 }
 
-/// Whether its request is a stream, which cannot be asked again.
+/// Returns whether the RPC has a streaming request, which cannot be retried.
 pub fn is_a_stream(path: &str) -> bool {
     path == SESSION || path == CARRY
 }
 
-/// Whether its stream has a connection of its own, so that who reads slowly holds up nobody else.
+/// Returns whether the RPC is forwarded over a dedicated connection, so that a slow reader does not block other
+/// streams.
 pub fn is_apart(path: &str) -> bool {
     path == CARRY
 }
 
-/// Whether its answer may go on for days.
+/// Returns whether the RPC's response stream may stay open for days.
 pub fn goes_on(path: &str) -> bool {
     path == JOURNAL || path == WATCH
 }
 
-/// The largest request body that `caller` may send to the unary call `path`, in bytes.
+/// Returns the largest request body that `caller` may send to the unary call `path`, in bytes.
 pub fn request_max(path: &str, caller: Caller) -> usize {
     match caller {
         Caller::Local | Caller::Node { role: NodeRole::Manager, .. } => api::client::MESSAGE_MAX,
@@ -66,25 +67,26 @@ pub fn request_max(path: &str, caller: Caller) -> usize {
     }
 }
 
-/// How many requests to `path` one worker may have in progress at a manager.
+/// Returns how many requests to `path` one worker may have in progress at a manager.
 pub fn concurrency_max(path: &str) -> usize {
     match path {
-        // One for each call that the leader may have open to the node.
+        // One tunnel for each call that the leader may have open to the node.
         CARRY => 64,
         IMPORT => 2,
         _ => 8,
     }
 }
 
-/// Whether a request counts as in progress until its response stream ends, rather than until the response begins.
+/// Returns whether a request counts as in progress until its response stream ends, rather than until the response
+/// starts.
 pub fn counts_until_closed(path: &str) -> bool {
     path == SESSION
 }
 
-/// Whether `caller` may have another node answer this.
+/// Checks that `caller` may have the RPC at `path` proxied to another node.
 ///
 /// # Errors
-/// Why not.
+/// Fails if the caller is neither local nor a manager, or if the RPC cannot be proxied.
 pub fn check_reach(path: &str, caller: Caller) -> Result<(), String> {
     let is_trusted = matches!(caller, Caller::Local | Caller::Node { role: NodeRole::Manager, .. });
     match (is_trusted, api::carried::is_answered(path)) {
@@ -94,11 +96,11 @@ pub fn check_reach(path: &str, caller: Caller) -> Result<(), String> {
     }
 }
 
-/// The node that a certificate is of, as the state has it: what was removed, demoted or given another key since the certificate was
-/// issued is not let in by it.
+/// Resolves a peer certificate to a caller. The cluster state takes precedence, so a certificate does not keep its
+/// rights after the node is removed, demoted or given a new key.
 ///
 /// # Errors
-/// Why not, for the node's operator.
+/// Returns the reason for the rejection, worded for the node's operator.
 pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String> {
     let Peer { node, role, cluster, key } = peer;
     let known = state.cluster.as_ref();
@@ -109,8 +111,8 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
     let gone = || format!("node {node} was removed from the cluster: make it leave with `orca swarm leave --force`");
     match state.nodes.get(node) {
         Some(known) if known.key == *key => {
-            // Neither a promotion nor a demotion counts before the other side knows of it too. One that is demoted has its part
-            // in Raft until the others do without it.
+            // The manager role requires both the state and the certificate to agree. The exception is Raft: a demoted
+            // manager takes part in it until it has been removed from the Raft group.
             let in_raft = path.starts_with(RAFT) && known.manager.is_some();
             let role = if in_raft { *role } else { known.spec.role.min(*role) };
             Ok(Caller::Node { node: *node, role })
@@ -118,13 +120,14 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
         Some(known) if !key.is_empty() && known.agent_key == *key => {
             Ok(Caller::Node { node: *node, role: NodeRole::Worker })
         }
-        // So far behind that no node has a key yet: the state is of before the cluster was opened.
+        // This manager's state is from before `swarm init`, so no node has a key yet. It must accept Raft calls to
+        // catch up.
         Some(_) if path.starts_with(RAFT) && *role == NodeRole::Manager && !is_open => {
             Ok(Caller::Node { node: *node, role: *role })
         }
         Some(known) if known.key.is_empty() => Err(format!("node {node} has left the cluster: make it join again")),
         Some(_) => Err(format!("node {node} is known by another key: was its data directory copied?")),
-        // A manager that is behind may not know the one that brings it up to date.
+        // A lagging manager may not know the leader that is replicating to it yet.
         None if path.starts_with(RAFT) && *role == NodeRole::Manager => {
             match known.is_some_and(|known| known.removed.contains_key(node)) {
                 true => Err(gone()),
@@ -135,14 +138,15 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
     }
 }
 
-/// Whether a leader speaks: with entries, heartbeats or a raft snapshot, from a manager that the state has.
+/// Returns whether the request is leader traffic (log entries, a heartbeat or a snapshot) from a manager that is in
+/// `state`.
 pub fn is_a_known_leader(state: &State, peer: &Peer, path: &str) -> bool {
     let is_member = state.nodes.get(&peer.node).is_some_and(|known| known.key == peer.key && known.manager.is_some());
     is_member && matches!(path.strip_prefix(RAFT), Some("Append" | "Appends" | "Snapshot"))
 }
 
-/// Whether it may be a manager by entries that `state` lacks: one that was promoted, or has left and joined again. A manager that hears of no
-/// leader has to listen to these, or would never learn.
+/// Returns whether `peer` may be a manager according to log entries that `state` lacks, because it was promoted or has
+/// rejoined. A manager without leader contact must accept such peers, or it would never catch up.
 pub fn may_be_a_newer_manager(state: &State, peer: &Peer, path: &str) -> bool {
     let is_agent = state.nodes.get(&peer.node).is_some_and(|known| known.agent_key == peer.key);
     let is_welcome = |cluster: &Cluster| cluster.id == peer.cluster && !cluster.removed.contains_key(&peer.node);
@@ -152,10 +156,10 @@ pub fn may_be_a_newer_manager(state: &State, peer: &Peer, path: &str) -> bool {
         && state.cluster.as_deref().is_some_and(is_welcome)
 }
 
-/// Whether `caller` may ask for `path`; what the request holds is the handler's to check.
+/// Checks that `caller` may call the RPC at `path`. The handler validates the request's contents.
 ///
 /// # Errors
-/// Why not.
+/// Returns the reason for the denial.
 pub fn check(path: &str, caller: Caller) -> Result<(), String> {
     let allowed = match caller {
         Caller::Local => !path.starts_with(RAFT),
@@ -207,7 +211,7 @@ mod tests {
         assert!(identify(&state(Worker), &other, SESSION).unwrap_err().contains("another key"));
         let stranger = Peer { cluster: ClusterId::from_random(8), ..peer(Worker) };
         assert!(identify(&state(Worker), &stranger, SESSION).unwrap_err().contains("another cluster"));
-        // Whoever has the disk of a locked manager has this one.
+        // Anyone with access to a locked manager's disk has its agent key.
         let mut locked = state(Manager);
         locked.nodes[&NODE].agent_key = vec![2];
         let second = Peer { key: vec![2], ..peer(Manager) };
@@ -228,7 +232,8 @@ mod tests {
         assert!(identify(&state, &peer(NodeRole::Manager), "/orca.swarm.v1.Raft/Append").is_err());
     }
 
-    /// It applies what the leader sends bit by bit: were it to refuse the leader in between, it would stay behind for ever.
+    /// A new manager applies the log incrementally. If it rejected the leader part way through, it would never catch
+    /// up.
     #[test]
     fn a_new_manager_hears_the_leader_while_its_state_is_of_before_the_cluster_was_opened() {
         let append = "/orca.swarm.v1.Raft/Append";

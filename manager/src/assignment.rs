@@ -1,4 +1,4 @@
-//! What one node has to know of the state, and when it is told that a task is to end. Pure.
+//! Computes each node's assignments from the cluster state, and decides when a node may be asked to stop a task. Pure.
 
 mod audience;
 mod balancers;
@@ -19,10 +19,12 @@ pub use audience::{Audience, Changes};
 pub use balancers::{Balancers, Event};
 pub use told::Told;
 
-/// Bytes of other nodes' standalone containers in one node's assignments. Every session holds a copy, and the nodes share it equally.
+/// Size limit in bytes for other nodes' standalone containers in one node's assignments. Every session holds a copy.
+/// The limit is split equally among the other nodes.
 const NEIGHBOURS_MAX: usize = 2 << 20;
 
-/// Everything that this node has to carry out or to know. [`Told`] keeps it up with the state at the cost of what changes.
+/// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`Told`] computes the
+/// same incrementally.
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
     let networks = || state.networks.values().filter(move |network| network.leases.contains_key(&node));
     let reachable = networks().flat_map(|network| state.services_on(&network.spec.name));
@@ -44,12 +46,14 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
     }
 }
 
-/// A task that was given up is no longer the node's, should the node come back: its container goes.
+/// Returns whether `task` is assigned to `node`. An orphaned task is not, so a node that comes back removes its
+/// container.
 fn is_at(task: &Task, node: NodeId) -> bool {
     task.node == Some(node) && task.status.state != TaskState::Orphaned
 }
 
-/// What the node has to know of these networks and services; `is_own`: a service has tasks there.
+/// Computes the node's assignments for only these networks and services. `is_own` returns whether a service has tasks
+/// on the node.
 fn part<'a>(
     state: &'a State,
     node: NodeId,
@@ -64,7 +68,7 @@ fn part<'a>(
     Assignments { networks, endpoints, ..Assignments::default() }
 }
 
-/// The contents that tasks refer to. What an id stands for never changes.
+/// Returns the IDs of the secrets and configs that `tasks` use. The data behind an ID never changes.
 fn needs(tasks: &BTreeMap<TaskId, Arc<Task>>) -> (BTreeSet<SecretId>, BTreeSet<ConfigId>) {
     let containers = || tasks.values().map(|task| &task.spec.container);
     let secrets = containers().flat_map(|container| &container.secrets).filter_map(|file| file.id);
@@ -82,10 +86,11 @@ fn contents(
     (secrets.collect(), configs.collect())
 }
 
-/// A network as a node that serves it has to know it.
+/// Returns the node's assignment for `network`, or `None` if the node has no lease in it.
 fn network_at(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
     let blocks = network.leases.get(&node)?;
-    // Other nodes' claims matter only where this node allocates. Granted ones elsewhere are in `fixed` and `foreign`.
+    // Other nodes' address reservations matter only inside this node's blocks. Granted reservations outside them are
+    // already sent as static addresses and remote ranges.
     let concerns_node = |claim: &&AddressClaim| {
         claim.node == node || claim.stands() && blocks.iter().any(|block| block.contains(claim.address))
     };
@@ -106,24 +111,24 @@ fn network_at(state: &State, network: &Network, node: NodeId) -> Option<NetworkA
     })
 }
 
-/// A service as a node has to know it, if it does; `is_own`: it has tasks there.
+/// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
 fn endpoint_at(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
     let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
     let publishes = is_own && !service.endpoint.ports.is_empty() || answers_everywhere(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
         return Some(endpoint(state, service));
     }
-    // What leads nobody anywhere is known to its tasks all the same: they may be made from its name and labels.
+    // Tasks need the service's name and labels for templating, even if no traffic is routed to the service.
     is_own.then(|| named(service))
 }
 
-/// Where this node is to listen for others; `None` where none can come.
+/// Returns the port that nodes listen on for mesh traffic, or `None` before `swarm init`.
 fn data_path_port(state: &State) -> Option<u16> {
     let cluster = state.cluster.as_ref().filter(|cluster| cluster.identity.is_some());
     cluster.map(|cluster| cluster.data_path_port)
 }
 
-/// The other nodes' ends of the mesh, and their standalone containers on this one's networks.
+/// Returns the other nodes' WireGuard endpoints, and their standalone containers on this node's networks.
 fn others(state: &State, node: NodeId) -> (BTreeMap<NodeId, MeshEnd>, BTreeMap<NodeId, Vec<Attached>>) {
     match data_path_port(state) {
         Some(_) => (peers(state, node), neighbours(state, node)),
@@ -131,8 +136,8 @@ fn others(state: &State, node: NodeId) -> (BTreeMap<NodeId, MeshEnd>, BTreeMap<N
     }
 }
 
-/// Standalone containers of other nodes on this one's networks. Of a node that is down nobody knows what runs; and none gives a name to
-/// addresses that are not its own.
+/// Returns other nodes' standalone containers on this node's networks. Skips nodes that are down, because their
+/// containers' state is unknown. A node can only register names for addresses that it owns.
 fn neighbours(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<Attached>> {
     let others = state.nodes.values().filter(|other| other.id != node && other.state != NodeState::Down);
     let is_its_own = |other: &Node, attached: &Attached| {
@@ -169,7 +174,8 @@ fn granted(network: &Network) -> impl Iterator<Item = &AddressClaim> {
     network.claims.iter().filter(|claim| claim.is_granted())
 }
 
-/// Whether an address was granted to the node, or lies in its parts and was granted to no other.
+/// Returns whether `node` owns `address`: the address was granted to the node, or lies in its blocks and was not
+/// granted to another node.
 pub(crate) fn is_of(network: &Network, address: IpAddr, node: NodeId) -> bool {
     match granted(network).find(|claim| claim.address == address) {
         Some(claim) => claim.node == node,
@@ -177,19 +183,20 @@ pub(crate) fn is_of(network: &Network, address: IpAddr, node: NodeId) -> bool {
     }
 }
 
-/// The other nodes' ends of the mesh; one that has left has none.
+/// Returns the WireGuard endpoints of all other nodes that have not left the cluster.
 fn peers(state: &State, node: NodeId) -> BTreeMap<NodeId, MeshEnd> {
     let others = state.nodes.values().filter(|other| other.id != node && !other.key.is_empty());
     others.filter_map(|other| Some((other.id, other.description.mesh?))).collect()
 }
 
-/// Whether no container of the network reaches one of another node there: each node has a link, or a bridge, of its own.
+/// Returns whether the network is confined to each node: every node has a separate bridge or link, so Orca does not
+/// connect containers across nodes.
 fn is_apart(network: &Network) -> bool {
     network.spec.name == BRIDGE || network.spec.is_link()
 }
 
-/// Which addresses of a network other nodes' containers have or may get: their parts, and what users have chosen for containers
-/// that are there, wherever in the subnet it lies.
+/// Returns the address ranges of `network` that belong to each other node: its leased blocks and the static addresses
+/// of its containers, which can be anywhere in the subnet.
 fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
     if is_apart(network) {
         return BTreeMap::new();
@@ -212,7 +219,8 @@ fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, V
     foreign
 }
 
-/// Addresses that services claim on a network, and those that nodes were granted: so older agents keep off these too.
+/// Returns the static addresses on a network: those in service specs, and those granted to nodes. Granted addresses are
+/// included so that older agents avoid them too.
 fn fixed(state: &State, network: &Network) -> Vec<IpAddr> {
     let name = &network.spec.name;
     let attachments = state.services_on(name).flat_map(|service| service.spec.network.attachments());
@@ -221,7 +229,7 @@ fn fixed(state: &State, network: &Network) -> Vec<IpAddr> {
     of_services.chain(granted(network).map(|claim| claim.address)).collect()
 }
 
-/// A service without a way to it.
+/// Returns an endpoint with only the service's metadata: no networks, ports or backends.
 fn named(service: &Service) -> ServiceEndpoint {
     ServiceEndpoint {
         service: service.id,
@@ -238,7 +246,7 @@ fn named(service: &Service) -> ServiceEndpoint {
     }
 }
 
-/// Addresses of a task that was given up with its node, while that is down: nobody is left there to tell clients.
+/// Returns the addresses of an orphaned task while its node is down. That node can no longer reset client connections.
 fn lost<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = IpAddr> + use<'a> {
     let at = task.node.filter(|_| task.status.state == TaskState::Orphaned).and_then(|node| state.nodes.get(&node));
     let is_lost = at.is_some_and(|node| node.state == NodeState::Down);
@@ -276,7 +284,8 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
     }
 }
 
-/// What belongs to one node, as a project of `up` does, answers there alone.
+/// Returns the port as it is sent to nodes. A service pinned to one node, such as a Compose service, publishes in host
+/// mode.
 fn published(service: &Service, port: &PortSpec) -> PortSpec {
     let mode = if service.spec.placement.node.is_some() { PublishMode::Host } else { port.mode };
     PortSpec { mode, ..port.clone() }

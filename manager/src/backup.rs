@@ -1,7 +1,7 @@
-//! Backups: the whole state of a cluster in one file, sealed with a key that its owner keeps.
+//! Cluster backups: the complete state in one file, encrypted with a key that the user keeps.
 //!
-//! `"orcabkup" | length: u32 LE, sealed header | (length: u32 LE, sealed chunk)…`, as a raft snapshot is; the header says what the backup is
-//! of, and the digest of the state.
+//! The layout matches that of a Raft snapshot: `"orcabkup" | length: u32 LE, encrypted header | (length: u32 LE,
+//! encrypted chunk)…`. The header holds the backup's metadata and the digest of the state.
 
 use std::io::{self, Read};
 
@@ -15,69 +15,65 @@ use crate::raft::seal::{Place, Sealer, SnapshotNonce};
 use crate::state::{State, codec};
 
 const MAGIC: &[u8; 8] = b"orcabkup";
-/// Most bytes of the state in one piece.
+/// Maximum bytes of state per chunk.
 const CHUNK: usize = 1 << 20;
-/// A sealed record is a little longer than its content; anything beyond is no piece of ours.
+/// Maximum length of an encrypted record: one chunk plus encryption overhead. Longer records are invalid.
 const LONGEST_RECORD: usize = CHUNK + 4096;
-/// Backups are of any cluster: which one is told inside.
+/// Placeholder cluster ID for the cipher. The real ID is unknown until the header has been decrypted.
 const ANY: ClusterId = ClusterId::from_random(0);
 
-/// What a backup is of.
+/// Metadata from a backup's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct About {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// When it was made.
     pub made_at: Timestamp,
-    /// The release that made it.
+    /// The Orca release that created the backup.
     pub release: String,
-    /// The state's version.
+    /// The version of the backed-up state.
     pub version: u64,
-    /// SHA-256 of the state.
+    /// SHA-256 of the encoded state.
     pub digest: [u8; 32],
 }
 
-/// A backup that was read whole.
+/// A decrypted and verified backup.
 #[derive(Debug, Clone)]
 pub struct Backup {
-    /// What it is of.
     pub about: About,
-    /// What it holds.
     pub state: State,
-    /// What the manager that made it showed to an external CA: another machine can ask that by it until its certificate ends.
+    /// The TLS client identity that the backed-up manager used with an external CA. Another machine can use it to call
+    /// that CA until the certificate expires.
     pub shown: Option<Identity>,
 }
 
-/// Why a backup cannot be read.
+/// An error in reading or writing a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
+    /// The file is not in the backup format.
     #[error("it is no backup of a cluster: `orca swarm backup` writes one")]
     Form,
-    /// It ends too early.
+    /// The file ends prematurely.
     #[error("it is cut short: it was not copied whole")]
     Truncated,
-    /// The first record does not open.
+    /// The header cannot be decrypted.
     #[error("this is not the key that it was sealed with, or its beginning is damaged")]
     Key,
-    /// A later record does not open.
+    /// The chunk with this index cannot be decrypted.
     #[error("it is damaged: piece {0} does not open with the key that the ones before open with")]
     Damaged(u64),
-    /// The state is not the one that was written.
+    /// The state does not match the digest in the header.
     #[error("the state in it is not the one that its header has the digest of")]
     Digest,
-    /// Of another release.
+    /// This release cannot decode the backup's contents.
     #[error("it was made by release {release}, and this one does not understand it ({reason}): use that release")]
     Content {
-        /// The release.
+        /// The release that created the backup.
         release: String,
-        /// Why.
         reason: String,
     },
     /// The file cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
-    /// The key itself.
+    /// The cipher cannot be set up, or encryption failed.
     #[error(transparent)]
     Sealer(RecordFlaw),
 }
@@ -96,24 +92,25 @@ struct HeaderRecord {
     version: u64,
     #[prost(bytes = "vec", tag = "6")]
     digest: Vec<u8>,
-    /// Certificates and key of `shown`; empty without an external CA.
+    /// Certificate chain of the client identity for an external CA. This field and `key` are empty if there is no
+    /// external CA.
     #[prost(string, tag = "7")]
     certificate: String,
     #[prost(string, tag = "8")]
     key: String,
 }
 
-/// A key for backups or locks that nobody has seen before.
+/// Generates a random backup or unlock key.
 ///
 /// # Errors
-/// [`Error::Random`].
+/// Returns [`Error::Random`] if the kernel provides no random bytes.
 pub fn new_key() -> Result<KeptKey, Error> {
     let mut bytes = [0; KEPT_KEY_LEN];
     SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;
     Ok(KeptKey::new(bytes))
 }
 
-/// The pieces of a backup, to be written one behind the other.
+/// An iterator over the encrypted chunks of a backup file, in the order in which to write them.
 pub struct Pieces {
     sealer: Sealer,
     nonce: SnapshotNonce,
@@ -122,10 +119,11 @@ pub struct Pieces {
     next: u64,
 }
 
-/// Begins a backup of a state, with what is shown to its external CA if it has one.
+/// Starts an encrypted backup of `state`. If the cluster uses an external CA, the backup includes the given client
+/// identity for it.
 ///
 /// # Errors
-/// [`Error::Backup`], for a state of no cluster too.
+/// Returns [`Error::Backup`] if the cipher cannot be set up, or [`Error::Refused`] if `state` has no cluster.
 pub fn seal(state: &State, shown: Option<&Identity>, key: &KeptKey, made_at: Timestamp) -> Result<Pieces, Error> {
     let failed = |flaw| Error::Backup(BackupError::Sealer(flaw));
     let cluster = state.cluster.as_ref().ok_or(crate::state::Refusal::NotOpen)?;
@@ -161,7 +159,7 @@ impl Iterator for Pieces {
             let sealed = self.sealer.seal(Place::BackupHeader, &header).map_err(failed);
             return Some(sealed.map(|sealed| [MAGIC.as_slice(), &framed(&sealed)].concat()));
         }
-        // An empty state still has one piece, the last.
+        // An empty state still has one final chunk.
         let count = self.state.len().div_ceil(CHUNK).max(1) as u64;
         let index = self.next;
         if index == count {
@@ -175,10 +173,10 @@ impl Iterator for Pieces {
     }
 }
 
-/// Reads a backup to its end, and holds it against its own digest.
+/// Reads and decrypts a complete backup, and verifies its digest.
 ///
 /// # Errors
-/// What is wrong with it, or the key.
+/// Fails if the key is wrong, or if the file is corrupt, truncated or from an incompatible release.
 pub fn open(mut input: impl Read, key: &KeptKey) -> Result<Backup, BackupError> {
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic).map_err(|error| cut(error, BackupError::Form))?;
@@ -217,7 +215,7 @@ fn chunks(input: &mut impl Read, sealer: &Sealer, snapshot: SnapshotNonce) -> Re
         next = record(input)?;
         let place = Place::BackupChunk { snapshot, index, last: next.is_none() };
         let opened = sealer.open(place, &sealed).map_err(|_| match next {
-            // Whether the last piece is damaged, or what follows it is missing, nobody can tell.
+            // A corrupt last chunk is indistinguishable from missing chunks after it.
             None => BackupError::Truncated,
             Some(_) => BackupError::Damaged(index),
         })?;
@@ -227,7 +225,7 @@ fn chunks(input: &mut impl Read, sealer: &Sealer, snapshot: SnapshotNonce) -> Re
     if index == 0 { Err(BackupError::Truncated) } else { Ok(state) }
 }
 
-/// The next record, `None` at the end of the file.
+/// Reads the next record, or returns `None` at the end of the file.
 fn record(input: &mut impl Read) -> Result<Option<Vec<u8>>, BackupError> {
     let mut length = [0; 4];
     let mut filled = 0;
@@ -301,7 +299,7 @@ mod tests {
         assert!(seal(&State::default(), None, &KeptKey::new([1; 32]), Timestamp(7)).is_err(), "of no cluster");
     }
 
-    /// `ORCA_BLESS=1` writes the file only where there is none: another format gets another one.
+    /// `ORCA_BLESS=1` writes the golden file only if it is missing. A new format needs a new file.
     #[test]
     fn the_golden_backup_of_format_1_is_read() {
         let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/backup-1.bin");

@@ -1,4 +1,5 @@
-//! The cluster's certificate authority: its key is in the replicated state, so that every manager can issue.
+//! The cluster's certificate authority (CA). Its key is in the replicated state, so every manager can issue
+//! certificates.
 
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::error::Error;
 
-/// How long the CA's own certificate is valid: twenty years.
+/// Validity period of the CA certificate: 20 years.
 const CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// Certificates are valid from some time ago, for machines whose clocks are slow.
+/// How far certificates are backdated, to tolerate machines with slow clocks.
 const BACKDATED: Duration = Duration::from_secs(2 * 24 * 3600);
-/// Shortest life of a certificate: Swarm's.
+/// Minimum validity period of a certificate, the same as in Swarm.
 pub const EXPIRY_MIN: Duration = Duration::from_secs(3600);
-/// Length of a point on P-256, uncompressed.
+/// Length of an uncompressed P-256 point, in bytes.
 const POINT_LEN: usize = 65;
 
 fn failed(error: impl std::fmt::Display) -> Error {
@@ -32,18 +33,18 @@ fn random<const N: usize>() -> Result<[u8; N], Error> {
     Ok(bytes)
 }
 
-/// A secret for a join token.
+/// Generates a random secret for a join token.
 ///
 /// # Errors
-/// [`Error::Random`].
+/// Returns [`Error::Random`] if the kernel provides no random bytes.
 pub fn new_secret() -> Result<SecretData, Error> {
     Ok(SecretData::new(random::<SECRET_LEN>()?.to_vec()))
 }
 
-/// The common name of the cluster's own CA.
+/// The common name of the cluster's built-in CA.
 pub const CA_NAME: &str = "orca-ca";
 
-/// What the CA's certificate says.
+/// Returns the parameters of the CA's root certificate.
 fn authority_params(cluster: ClusterId, now: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -62,10 +63,10 @@ fn valid(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
     params.not_after = epoch + since.saturating_add(validity);
 }
 
-/// A CA for a new cluster, and secrets for its join tokens.
+/// Generates the root CA and the join token secrets for a new cluster.
 ///
 /// # Errors
-/// [`Error::Authority`], [`Error::Random`].
+/// Returns [`Error::Authority`] or [`Error::Random`] if generation fails.
 pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<ClusterIdentity, Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let certificate = authority_params(cluster, now).self_signed(&key).map_err(failed)?;
@@ -80,20 +81,22 @@ pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<ClusterIdentit
     })
 }
 
-/// A CA of the cluster's own that takes over from another one of its own, which vouches for it.
+/// Generates a built-in CA to replace the current built-in CA, which cross-signs it.
 ///
 /// # Errors
-/// [`Error::Authority`].
+/// Returns [`Error::Authority`] if generation or signing fails.
 pub fn next_authority(identity: &ClusterIdentity, cluster: ClusterId, now: Timestamp) -> Result<NextAuthority, Error> {
     let next = unknown_authority(&authority_params(cluster, now))?;
     Ok(NextAuthority { cross: vouch(identity, &next.ca)?, ..next })
 }
 
-/// One that takes over from an external CA, which has yet to vouch for it. Servers that speak CFSSL's API are of Go: the name that they sign
-/// for is as Go writes it, and so it is here.
+/// Generates a built-in CA to replace an external CA, which must still cross-sign it.
+///
+/// CFSSL-compatible servers are written in Go, so the subject is encoded the way Go encodes it. It then matches the
+/// subject of the cross-signed certificate.
 ///
 /// # Errors
-/// [`Error::Authority`].
+/// Returns [`Error::Authority`] if generation fails.
 pub fn authority_after_external(cluster: ClusterId, now: Timestamp) -> Result<NextAuthority, Error> {
     let printable = |text: &str| PrintableString::try_from(text).map(DnValue::PrintableString).map_err(failed);
     let mut params = authority_params(cluster, now);
@@ -113,10 +116,10 @@ fn unknown_authority(params: &CertificateParams) -> Result<NextAuthority, Error>
     })
 }
 
-/// The certificate of another CA, signed by the cluster's present one, whose key is in the cluster. All are PEM.
+/// Cross-signs another CA's certificate with the current built-in CA. Input and output are PEM.
 ///
 /// # Errors
-/// [`Error::Authority`] if it is none.
+/// Returns [`Error::Authority`] if `other` is not a valid certificate.
 pub fn vouch(identity: &ClusterIdentity, other: &str) -> Result<String, Error> {
     sign(&identity.ca, &identity.ca_key, other)
 }
@@ -126,16 +129,17 @@ fn sign(ca: &str, key: &SecretData, certificate: &str) -> Result<String, Error> 
     key.and_then(|key| key.vouch(ca, certificate)).map_err(failed)
 }
 
-/// SHA-256 of the certificate of the CA that issues now, which is what nodes with a certificate of it report.
+/// Returns the SHA-256 digest of the issuing CA's certificate, which is the new CA during a rotation. Nodes report this
+/// digest for the CA that issued their certificate.
 ///
 /// # Errors
-/// [`Error::Authority`].
+/// Returns [`Error::Authority`] if the certificate is invalid.
 pub fn authority(identity: &ClusterIdentity) -> Result<Vec<u8>, Error> {
     let ca = identity.next.as_ref().map_or(&identity.ca, |next| &next.ca);
     api::identity::digest_of_pem(ca).map(Vec::from).map_err(failed)
 }
 
-/// A point on P-256 that somebody shows as the public key of a node.
+/// A P-256 point that a node presents as its public key.
 struct Point<'a>(&'a [u8]);
 
 impl PublicKeyData for Point<'_> {
@@ -148,48 +152,44 @@ impl PublicKeyData for Point<'_> {
     }
 }
 
-/// What a certificate is to say.
+/// The parameters of a node certificate to issue.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// Whose it is.
     pub node: NodeId,
-    /// What the node may do.
     pub role: NodeRole,
-    /// Of which cluster.
     pub cluster: ClusterId,
     /// The node's public key, a point on P-256.
     pub public_key: &'a [u8],
-    /// For how long.
     pub validity: Duration,
 }
 
-/// A certificate.
+/// An issued node certificate.
 #[derive(Debug, Clone)]
 pub struct Issued {
-    /// The certificate and the CA's (each of them while it is rotated), PEM: who knows the CA by its digest only finds it there.
+    /// The node's certificate followed by the CA's (both CAs' during a rotation), in PEM. A node that only has the CA's
+    /// digest finds the CA certificate here.
     pub chain: String,
-    /// The key that the node is known by from now on (SubjectPublicKeyInfo).
+    /// The public key that identifies the node from now on (SubjectPublicKeyInfo).
     pub key: Vec<u8>,
-    /// When it ends.
     pub expires_at: Timestamp,
 }
 
-/// The key that a node with this public key is known by.
+/// Converts a P-256 point to the SubjectPublicKeyInfo that identifies a node.
 ///
 /// # Errors
-/// [`Error::PublicKey`].
+/// Returns [`Error::PublicKey`] if `public_key` is not an uncompressed point.
 pub fn key_of(public_key: &[u8]) -> Result<Vec<u8>, Error> {
-    // An uncompressed point begins with 4 (SEC 1, 2.3.3).
+    // An uncompressed point starts with the byte 4 (SEC 1, 2.3.3).
     if public_key.len() != POINT_LEN || public_key.first() != Some(&4) {
         return Err(Error::PublicKey);
     }
     Ok(Point(public_key).subject_public_key_info())
 }
 
-/// Issues a certificate.
+/// Issues a node certificate with the built-in CA.
 ///
 /// # Errors
-/// [`Error::PublicKey`], [`Error::Authority`], [`Error::Random`].
+/// Returns [`Error::PublicKey`] for an invalid key, and [`Error::Authority`] or [`Error::Random`] if signing fails.
 pub fn issue(identity: &ClusterIdentity, request: Request<'_>, now: Timestamp) -> Result<Issued, Error> {
     let Request { node, role, cluster, public_key, validity } = request;
     let key = key_of(public_key)?;
@@ -201,24 +201,26 @@ pub fn issue(identity: &ClusterIdentity, request: Request<'_>, now: Timestamp) -
     params.distinguished_name.push(DnType::CommonName, node.to_string());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    // The first bit clear: a positive number (RFC 5280, 4.1.2.2).
+    // Clear the top bit, because the serial number must be positive (RFC 5280, 4.1.2.2).
     let mut serial = random::<16>()?;
     serial[0] &= 0x7f;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     let validity = validity.max(EXPIRY_MIN);
     valid(&mut params, now, validity);
-    // Whose name and signature it has is settled below: the CA's name is as its own certificate has it.
+    // Sign with a throwaway issuer first. `sign` then replaces the issuer and signature, copying the name exactly from
+    // the CA's certificate.
     let draft =
         Issuer::new(CertificateParams::default(), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?);
     let draft = params.signed_by(&Point(public_key), &draft).map_err(failed)?;
     let issued = sign(ca, ca_key, &draft.pem())?;
-    // What nobody could recognise must not be handed out.
+    // Never return a certificate that does not parse back to the same node, role and key.
     if peer(&certificate(&issued).map_err(failed)?)
         .is_none_or(|peer| (peer.node, peer.role, &peer.key) != (node, role, &key))
     {
         return Err(Error::PublicKey);
     }
-    // While the CA is rotated: by whom those know it that trust the one before, or one of both by its digest only.
+    // During a CA rotation, append the cross-signed certificate for peers that trust only the old CA, and both roots
+    // for peers that only have a digest.
     let cross = identity.next.as_ref().map_or("", |next| &next.cross);
     Ok(Issued { chain: issued + cross + &identity.trusted(), key, expires_at: now.plus(validity) })
 }
@@ -255,7 +257,7 @@ mod tests {
         let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
         let here = crate::store::now();
         for there in [Timestamp(here.0 - DAY), Timestamp(here.0 + DAY)] {
-            // The manager that issues is a day off, and so is its CA.
+            // The issuing manager's clock is off by a day, both for the CA and for the node certificate.
             let identity = new_identity(cluster, there).unwrap();
             let key = NodeKey::generate().unwrap();
             let validity = model::ClusterSpec::default().certificate_expiry;

@@ -1,5 +1,5 @@
-//! A CA whose key is not in the cluster (`--external-ca`): a server that somebody else runs signs for it. The managers ask it for each
-//! certificate, and hand on only what is as they have asked for.
+//! Support for an external CA (`--external-ca`), whose key is held by a signing server outside the cluster. Managers
+//! request each certificate from that server, and verify that it matches the request before returning it.
 
 use std::sync::Arc;
 
@@ -10,36 +10,37 @@ use model::{ClusterId, ClusterIdentity, NextAuthority, NodeId, NodeRole, SecretD
 use crate::ca::{self, EXPIRY_MIN, Issued, Request};
 use crate::error::Error;
 
-/// By which a server signs for a CA, as for Docker Swarm's.
+/// The signing profile for CA certificates, the same as in Docker Swarm.
 const CA_PROFILE: &str = "CA";
 
-/// A certificate that is wanted.
+/// A certificate signing request for an external CA.
 #[derive(Debug, Clone)]
 pub struct Order {
-    /// Where it is asked for.
+    /// The URL of the signing server.
     pub url: String,
-    /// The certificate of the CA, PEM, which the server's own is of too.
+    /// The CA certificate in PEM. It must also have issued the server's TLS certificate.
     pub ca: String,
-    /// PKCS #10, PEM.
+    /// The PKCS #10 request in PEM.
     pub request: String,
-    /// Names that it is for.
+    /// The subject alternative names.
     pub names: Vec<String>,
-    /// Whom it names: common name, unit, organisation.
+    /// The subject: common name, organizational unit and organization.
     pub subject: [String; 3],
-    /// By which of its profiles the server is to sign; empty: the usual one.
+    /// The server's signing profile to use, or empty for the default.
     pub profile: &'static str,
 }
 
-/// Who asks such a server; `None`: nobody does.
+/// The client for external CAs, or `None` if this manager has none.
 pub type Signers = Option<Arc<dyn Signer>>;
 
-/// One that asks such a server.
+/// A client for the signing server of an external CA.
 #[tonic::async_trait]
 pub trait Signer: std::fmt::Debug + Send + Sync {
-    /// The certificate, and those between it and the CA, PEM; or why there is none.
+    /// Requests a certificate. Returns it with its intermediate certificates in PEM, or an error message.
     async fn sign(&self, order: Order) -> Result<String, String>;
 
-    /// What it shows to the server, which a backup takes along: another machine may have to ask.
+    /// Returns the TLS client identity presented to the server. Backups include it, so that another machine can call
+    /// the server after a restore.
     fn shown(&self) -> Option<Arc<Identity>>;
 }
 
@@ -47,10 +48,12 @@ fn failed(url: &str, reason: impl std::fmt::Display) -> Error {
     Error::Authority { reason: format!("the external CA at {url}: {reason}") }
 }
 
-/// Issues a certificate by the CA that does now, wherever its key is. An external one wants the `request` of who has the node's key.
+/// Issues a node certificate with the currently issuing CA, whether built-in or external. An external CA needs a
+/// certificate signing request (CSR) signed with the node's key.
 ///
 /// # Errors
-/// As [`ca::issue`]; [`Error::Authority`] if the external CA does not answer, or with something else.
+/// Fails like [`ca::issue`]. Also returns [`Error::Authority`] if the external CA does not respond or returns a
+/// certificate that does not match.
 pub async fn issue(
     signers: &Signers,
     identity: &ClusterIdentity,
@@ -85,7 +88,8 @@ pub async fn issue(
     Ok(Issued { chain, key, expires_at })
 }
 
-/// When a certificate ends that is what was asked for; else what is wrong with it. A name too many could make a worker a manager.
+/// Verifies that a certificate matches the request and returns its expiry time. An extra name could turn a worker into
+/// a manager.
 fn check(ca: &str, chain: &str, whose: (NodeId, NodeRole, ClusterId), key: &[u8]) -> Result<Timestamp, String> {
     let (node, role, cluster) = whose;
     let own = certificate(chain).map_err(|error| format!("it has answered with no certificate: {error}"))?;
@@ -108,12 +112,14 @@ async fn ask(signers: &Signers, order: Order) -> Result<String, Error> {
     signer.sign(order).await.map_err(|reason| failed(&url, reason))
 }
 
-/// The CA that is to take over from the present one, which vouches for it: the external one whose certificate (PEM) is `other`, and for which
-/// the server at `url` signs; or without an address one of the cluster's own. It has issued a certificate that nodes of the present CA trust
-/// when this returns.
+/// Prepares the new CA of a rotation, cross-signed by the current CA.
+///
+/// If `url` is set, the new CA is the external one at that address, with the PEM certificate `other`. Otherwise it is a
+/// new built-in CA. Before returning, this issues a test certificate and verifies that nodes of the current CA would
+/// trust it.
 ///
 /// # Errors
-/// [`Error::Authority`] with what is in the way.
+/// Returns [`Error::Authority`] if the new CA cannot be set up or fails the test.
 pub async fn next(
     signers: &Signers,
     identity: &ClusterIdentity,
@@ -128,7 +134,7 @@ pub async fn next(
         (true, "") => own_again(signers, identity, cluster, now).await?,
         _ => outside(identity, url, other)?,
     };
-    // Nobody is to wait for a certificate that does not come.
+    // Issue a test certificate now, so that nodes do not wait for certificates that the new CA cannot issue.
     let key = NodeKey::generate().map_err(wrong)?;
     let between = ClusterIdentity { next: Some(next.clone()), ..identity.clone() };
     let wanted = Request { node, role: NodeRole::Manager, cluster, public_key: &key.public, validity: EXPIRY_MIN };
@@ -144,7 +150,7 @@ pub async fn next(
     Ok(next)
 }
 
-/// One of the cluster's own behind an external one.
+/// Generates a built-in CA and has the current external CA cross-sign it.
 async fn own_again(
     signers: &Signers,
     identity: &ClusterIdentity,
@@ -160,14 +166,14 @@ async fn own_again(
     Ok(NextAuthority { cross: ask(signers, order).await?, ..next })
 }
 
-/// An external one; the present one too, at another address.
+/// Prepares a rotation to an external CA. This may also be the current external CA at a new URL.
 fn outside(identity: &ClusterIdentity, url: &str, other: &str) -> Result<NextAuthority, Error> {
     let wrong = |error: api::Error| Error::Authority { reason: error.to_string() };
     let (ca, cross) = if identity.signer.is_empty() {
-        // Nobody else that is in the same file is trusted.
+        // Trust only the first certificate in the file.
         (to_pem(&certificate(other).map_err(wrong)?), ca::vouch(identity, other)?)
     } else if other.is_empty() || digest_of_pem(other).map_err(wrong)? == digest_of_pem(&identity.ca).map_err(wrong)? {
-        // Whoever trusts it does already.
+        // The CA is unchanged, so it needs no cross-signed certificate.
         (identity.ca.clone(), String::new())
     } else {
         let reason = "its key is not in the cluster, and so it cannot vouch for another external one: have one of the cluster's own take over \
@@ -183,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// What a server has been asked for, or makes of it.
+    /// The certificate fields that the fake server signs, which a test may tamper with.
     struct Said {
         node: NodeId,
         role: NodeRole,
@@ -192,7 +198,7 @@ mod tests {
 
     type Lie = fn(&mut Said);
 
-    /// A server of the CA `outside` that may lie.
+    /// A fake signing server for an external CA, which can tamper with the certificates that it issues.
     #[derive(Debug)]
     struct Server {
         outside: ClusterIdentity,
@@ -204,7 +210,7 @@ mod tests {
     impl Signer for Server {
         async fn sign(&self, order: Order) -> Result<String, String> {
             if order.profile == CA_PROFILE {
-                // As a server without such a profile does.
+                // Behave like a server without this profile, and issue a leaf certificate.
                 let (node, key) = (NodeId::from_random(9), NodeKey::generate().unwrap());
                 let (role, validity) = (NodeRole::Worker, EXPIRY_MIN);
                 let wanted = Request { node, role, cluster: self.cluster, public_key: &key.public, validity };
@@ -212,7 +218,7 @@ mod tests {
             }
             let lines = order.request.lines().filter(|line| !line.starts_with('-'));
             let request = api::identity::from_text(&lines.collect::<String>()).unwrap();
-            // The public key is a string of 65 bytes, none of them cut (X.690, 8.6).
+            // The public key is a BIT STRING of 65 bytes with no unused bits (X.690, 8.6).
             let at = request.windows(4).position(|bytes| bytes == [3, 0x42, 0, 4]).unwrap() + 3;
             let mut labels = order.names[0].split('.');
             let (node, role) = (labels.next().unwrap().parse().unwrap(), labels.next().unwrap().parse().unwrap());
@@ -245,7 +251,7 @@ mod tests {
         };
         let request = key.request().unwrap();
         let issued = ask(|_| (), NodeRole::Worker, &request).await.unwrap();
-        // It lives as long as the server says.
+        // The server decides the validity period.
         let life = issued.expires_at.since(now);
         assert!(life > Duration::from_secs(7100) && life <= Duration::from_secs(7201), "{life:?}");
         let lies: [(Lie, &str); 3] = [
@@ -258,12 +264,12 @@ mod tests {
             assert!(error.contains(expected) && error.contains("https://ca/sign"), "{error}");
         }
         assert!(ask(|_| (), NodeRole::Worker, "").await.unwrap_err().contains("upgrade the node"));
-        // Another CA than the one that was named.
+        // The server signs with a different CA than the one specified.
         let other = ca::new_identity(cluster, now).unwrap();
         let at = (at.0, other.ca.as_str());
         let error = super::next(&server(|_| ()), &identity, at, (node, cluster), now).await.unwrap_err();
         assert!(error.to_string().contains("of no use to a node"), "{error}");
-        // Once its key is elsewhere it vouches for no other external one, and for one of the cluster's own only by the server.
+        // An external CA cannot cross-sign another external CA, and cross-signs a built-in CA only through its server.
         let moved = ClusterIdentity { ca: outside.ca.clone(), signer: at.0.into(), next: None, ..identity };
         let refused =
             async |at| super::next(&server(|_| ()), &moved, at, (node, cluster), now).await.unwrap_err().to_string();

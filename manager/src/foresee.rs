@@ -1,5 +1,7 @@
-//! What a change would lead to, told without making it: the cores decide on a draft of the state, and an ideal node carries out
-//! at once what they want of it, until nothing is left to do. Pure.
+//! Computes the effects of a change without applying it. Pure.
+//!
+//! The reconcilers run on a copy of the state, against simulated nodes that execute every task immediately and never
+//! fail, until the state converges.
 
 mod outlook;
 
@@ -15,76 +17,65 @@ use crate::leader::plan::Agenda;
 use crate::state::{Command, Entry, IdSource, Refusal, State, apply};
 pub use outlook::{Outlook, Turn};
 
-/// Most rounds; a stack comes to rest in a few for each turn of its updates and each level of its dependencies.
+/// Maximum number of simulation rounds. A stack needs a few rounds per update batch and per dependency level.
 const ROUNDS: u64 = 4000;
-/// Where one task goes depends on those that have given way before it. Of services with more tasks than this it is told as if all gave
-/// way at once, which may be elsewhere.
+/// The largest service whose update is simulated batch by batch. For larger services all tasks are replaced in one
+/// batch, so the predicted nodes may be wrong: a task's placement depends on the tasks replaced before it.
 const IN_TURNS: usize = 32;
 
-/// Something that happens.
+/// One predicted action on one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// To what.
     pub kind: Kind,
-    /// Its name.
     pub name: String,
-    /// What.
     pub action: Action,
 }
 
-/// A kind of object.
+/// The kind of object that a [`Step`] applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A network.
     Network,
-    /// A secret.
     Secret,
-    /// A config.
     Config,
     /// The container of a task.
     Container,
 }
 
-/// What happens to an object.
+/// The predicted effect on an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// It is made.
     Created,
-    /// It is given other content or options.
+    /// The object's content or options change.
     Updated,
-    /// Its process begins.
+    /// The container's process starts.
     Started,
-    /// It ends and begins anew.
     Restarted,
-    /// Another one takes its place, on the same node.
+    /// A new task replaces the old one on the same node.
     Replaced,
-    /// Another one takes its place, on another node.
+    /// A new task replaces the old one on another node.
     Moved,
-    /// Its health check passes, for which another waits.
+    /// The container passes its health check, which a dependent service waits for.
     Healthy,
-    /// It ends with success, for which another waits.
+    /// The container exits successfully, as a job or as a dependency that another service waits for.
     Exited,
-    /// It is ended.
     Stopped,
-    /// It goes.
     Removed,
-    /// It stays as it is.
     Unchanged,
 }
 
-/// What a command would lead to.
+/// The predicted effects of a command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Foreseen {
-    /// What happens to the stack's objects, in order.
+    /// The actions on the stack's objects, in order.
     pub steps: Vec<Step>,
-    /// What becomes of each service that the command touches, of other stacks too, in the order of their names.
+    /// The changes to each affected service, including services of other stacks, sorted by name.
     pub services: Vec<Outlook>,
 }
 
-/// What a command would lead to in a stack.
+/// Predicts the effects of `command` on a stack.
 ///
 /// # Errors
-/// The state refuses the command, as it would if it were meant.
+/// Returns the error that applying the command would return.
 pub fn foresee(
     state: &State,
     stack: &str,
@@ -103,7 +94,7 @@ pub fn foresee(
     let mut agenda = Agenda::default();
     for round in 0..ROUNDS {
         let version = draft.version;
-        // Of two tasks in one place the newer one counts.
+        // Advance the clock each round, because the newer of two tasks in a slot wins.
         let now = now.plus(Duration::from_nanos(round));
         let commands = agenda.plan(&draft, now, ids).plan.commands;
         if !commands.is_empty() {
@@ -126,7 +117,7 @@ pub fn foresee(
     Ok(Foreseen { steps, services: outlook::of(state, &declared, &draft, &touched) })
 }
 
-/// Nothing fails on an ideal node, so nothing need be waited for.
+/// Removes update delays and monitoring periods, because nothing fails on the simulated nodes.
 fn hasten(draft: &mut State, touched: &BTreeSet<ServiceId>) {
     let nodes = draft.nodes.len();
     for service in touched {
@@ -143,7 +134,7 @@ fn hasten(draft: &mut State, touched: &BTreeSet<ServiceId>) {
     }
 }
 
-/// Objects of the stack that have come, changed or gone.
+/// Appends steps for the stack's objects that were created, updated or removed.
 fn objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step>) {
     let of = |owner: &Option<String>| owner.as_deref() == Some(stack);
     if !before.networks.ptr_eq(&after.networks) {
@@ -189,7 +180,7 @@ fn compare<T: PartialEq>(kind: Kind, before: &BTreeMap<String, T>, after: &BTree
     before.keys().filter(|name| !after.contains_key(*name)).for_each(|name| tell(name, Action::Removed));
 }
 
-/// What an ideal node does next with each task of the stack, and reports.
+/// Simulates the agents: advances each task of the stack by one step and returns the resulting status reports.
 fn carry_out(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Command> {
     let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     let (mut health, mut end) = (BTreeSet::new(), BTreeSet::new());
@@ -215,14 +206,14 @@ fn carry_out(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Command> 
     reports.into_iter().map(|(node, reports)| Command::ReportStatuses { node, reports }).collect()
 }
 
-/// What other services wait for.
+/// The conditions of a service that other services wait for.
 #[derive(Debug, Clone, Copy)]
 struct Awaits {
     health: bool,
     end: bool,
 }
 
-/// The next report of a task whose node is ideal, and what it has done for that.
+/// Returns the next status that a simulated node reports for `task`, and the actions that lead to it.
 fn step(task: &Task, awaits: Awaits) -> Option<(TaskStatus, Vec<Action>)> {
     if task.status.state.is_terminal() {
         return None;
@@ -274,7 +265,7 @@ fn step(task: &Task, awaits: Awaits) -> Option<(TaskStatus, Vec<Action>)> {
     Some((status, actions))
 }
 
-/// A container that has just been made; which one nobody asks.
+/// Returns the status of a newly created container. Its ID is a placeholder that is never read.
 fn made(task: &Task) -> ContainerStatus {
     ContainerStatus {
         id: ContainerId::from_random([0; 32]),
@@ -291,7 +282,7 @@ fn made(task: &Task) -> ContainerStatus {
     }
 }
 
-/// Containers that run and to which nothing happens.
+/// Prepends an `Unchanged` step for each running container that no other step affects.
 fn unchanged(state: &State, stack: &str, steps: &mut Vec<Step>) {
     let tasks = state.services_of_stack(stack).flat_map(|service| state.tasks_of(service.id));
     let runs = |task: &&Task| {

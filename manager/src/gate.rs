@@ -1,5 +1,5 @@
-//! What stands before a manager's services: it knows who asks, refuses what is not theirs, and passes on to the leader what only the
-//! leader answers, saying for whom.
+//! Middleware in front of a manager's gRPC services. It authenticates and authorizes each request, and forwards
+//! leader-only requests to the leader together with the original caller's identity.
 
 mod contact;
 mod in_flight;
@@ -33,34 +33,35 @@ use crate::raft::Leadership;
 use crate::reach::{self, Reach};
 use crate::store::{Store, id_source};
 
-/// Who asks, as the journal names them: what another manager says of it.
+/// Header in which a forwarding manager passes the actor's name for the audit log.
 const BY: HeaderName = HeaderName::from_static("orca-by");
-/// Longest such name.
+/// Maximum length of an actor name, in characters.
 const BY_MAX: usize = 200;
-/// The number of a request that another manager passes on.
+/// Header in which a forwarding manager passes the request ID.
 const NUMBER: HeaderName = HeaderName::from_static("orca-request");
-/// For whom another manager asks: a certificate in base64, or [`NOBODY`].
+/// Header in which a forwarding manager passes the original caller's certificate in base64, or [`NOBODY`] if there is
+/// none.
 const ON_BEHALF: HeaderName = HeaderName::from_static("orca-on-behalf-of");
 const NOBODY: &str = "-";
-/// What nodes hear that ask a manager which is on its way out.
+/// The error message for nodes that call a demoted manager.
 const DEMOTED: &str = "the manager that was asked is none any more: try another one";
 
-/// How long a request may wait for a leader.
+/// How long a request waits for a leader to be elected.
 const ELECTION: Duration = Duration::from_secs(10);
-/// How long is waited for another leader before one that does not answer is asked again.
+/// How long to wait for a new leader before retrying one that did not respond.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long a connection to the leader may take.
+/// Timeout for connecting to the leader.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// Who asks, as the journal names them. Whoever takes commands puts it beside a request.
+/// The caller's name for the audit log. The daemon that accepts a command adds it as a request extension.
 #[derive(Debug, Clone)]
 pub struct By(pub String);
 
-/// Which request it is, at whatever leader it is asked.
+/// An idempotency key that identifies a request across retries and leader changes.
 #[derive(Debug, Clone, Copy)]
 pub struct Number(pub u64);
 
-/// A manager's services, guarded.
+/// Wraps a manager's gRPC services with authentication, authorization and forwarding to the leader.
 #[derive(Clone)]
 pub struct Gate {
     inner: Routes,
@@ -72,14 +73,14 @@ struct Shared {
     reach: Arc<Reach>,
     contact: Contact,
     in_flight: InFlight,
-    /// How this manager speaks to others; `None` while it is alone.
+    /// The TLS configuration for calling other managers, or `None` before `swarm init`.
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
-    /// The connection to the leader at this address.
+    /// The cached connection to the leader, with the leader's address.
     leader: Mutex<Option<(String, Channel)>>,
 }
 
 impl Gate {
-    /// Guards `inner`.
+    /// Wraps the services in `inner`.
     pub(crate) fn new(
         inner: Routes,
         store: Arc<Store>,
@@ -108,14 +109,14 @@ impl Service<Request<Body>> for Gate {
     }
 }
 
-/// A certificate, if any, and whether there was a connection that could have shown one.
+/// The source of a request: a local socket, or the network with an optional client certificate.
 enum Origin {
     Local,
     Network(Option<CertificateDer<'static>>),
 }
 
 impl Origin {
-    /// What the certificate says, which the state may have changed since.
+    /// Returns the role in the certificate. The node's current role may differ.
     fn role(&self) -> Option<NodeRole> {
         let Self::Network(Some(certificate)) = self else { return None };
         peer(certificate).map(|peer| peer.role)
@@ -132,12 +133,13 @@ impl Gate {
         let asks = self.identify(&direct, &path)?;
         let (origin, caller) = match on_behalf(request.headers_mut())? {
             None => (direct, asks),
-            // Only managers are believed when they name another.
+            // Only managers may act on behalf of another caller.
             Some(origin) if matches!(asks, Caller::Node { role: NodeRole::Manager, .. }) => {
                 let caller = self.identify(&origin, &path)?;
                 (origin, caller)
             }
-            // It may not know yet; and whom it asks for has done nothing wrong.
+            // The forwarding manager may not know yet that it was demoted. The original caller is not at fault, so
+            // return a retryable error.
             Some(_) if direct.role() == Some(NodeRole::Manager) => return Err(Status::unavailable(DEMOTED)),
             Some(_) => return Err(Status::permission_denied("only managers ask on behalf of others")),
         };
@@ -176,7 +178,8 @@ impl Gate {
         Ok(if access::goes_on(&path) { self.while_known(answer, &origin, &path, access::check) } else { answer })
     }
 
-    /// A stream of which each piece is let in as a request would be: a manager that is removed has said its last word.
+    /// Wraps a request stream so that every frame is authorized again. A removed manager therefore cannot keep using an
+    /// open stream.
     fn while_allowed(&self, body: Body, origin: &Origin, path: String) -> Body {
         let Origin::Network(Some(certificate)) = origin else { return body };
         let Some(peer) = peer(certificate) else { return body };
@@ -208,7 +211,7 @@ impl Gate {
                     return Status::permission_denied(reason);
                 }
                 if changes.changed().await.is_err() {
-                    // The answer ends with this manager.
+                    // The manager is stopping, which ends the response anyway.
                     std::future::pending::<()>().await;
                 }
             }
@@ -216,8 +219,8 @@ impl Gate {
         answer.map(|inner| reach::until(inner, removed))
     }
 
-    /// Has the leader answer, and the next one if it goes away meanwhile. What the first has done already, the next one
-    /// knows by the request's number.
+    /// Sends a request to the leader, and retries on the next leader if leadership changes. The request ID lets the
+    /// next leader detect a request that was already applied.
     async fn serve_by_leader(
         &mut self,
         request: Request<Body>,
@@ -265,7 +268,7 @@ impl Gate {
         }
     }
 
-    /// Has the leader answer: this manager where none is named.
+    /// Sends the request to `leader`, or serves it locally if `leader` is `None`.
     async fn ask(
         &mut self,
         leader: Option<&str>,
@@ -278,7 +281,7 @@ impl Gate {
         }
         let answer = answer(&mut self.inner, request).await.map_err(lost)?;
         match Status::from_header_map(answer.headers()) {
-            // It took itself for the leader, and others lead or nobody does: that is over before long.
+            // This manager wrongly believed that it was the leader. That is temporary, so the request can be retried.
             Some(status) if status.code() == Code::Unavailable => Err(lost(status)),
             _ => Ok(answer),
         }
@@ -300,7 +303,8 @@ impl Gate {
         }
     }
 
-    /// Where the leader is; `None`: here. A manager that was demoted cannot ask there for other nodes: they are sent on at once.
+    /// Returns the leader's address, or `None` if this manager is the leader. A demoted manager cannot forward requests
+    /// for other nodes, so it rejects them immediately and they try another manager.
     async fn leader(&self, origin: &Origin) -> Result<Option<String>, Status> {
         let leader = tokio::time::timeout(ELECTION, self.find_leader()).await.unwrap_or_else(|_| {
             Err(Status::unavailable(
@@ -317,7 +321,8 @@ impl Gate {
         Ok(leader)
     }
 
-    /// One that is cut off goes on believing that it leads, with what it knew then: it has to be confirmed.
+    /// Waits for a leader. If this manager is the leader, confirms that with a quorum first, because a partitioned
+    /// leader still believes that it leads and has a stale state.
     async fn find_leader(&self) -> Result<Option<String>, Status> {
         let mut leadership = self.shared.store.leadership();
         loop {
@@ -340,14 +345,14 @@ impl Gate {
         let mut channel = self.channel(leader).await.map_err(|status| lost(status.message().to_owned()))?;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| lost(error.to_string()))?;
         let answer = channel.call(request).await.map_err(|error| lost(error.to_string()))?;
-        // It no longer leads, or does not yet.
+        // The target is no longer the leader, or is not the leader yet.
         match Status::from_header_map(answer.headers()) {
             Some(status) if status.code() == Code::Unavailable => Err(lost(status.message().to_owned())),
             _ => Ok(answer),
         }
     }
 
-    /// Passes on over a connection of its own: who reads slowly holds up nobody else.
+    /// Forwards a request over a dedicated connection, so that a slow reader does not block other streams.
     async fn pass_on_apart(&self, leader: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         let lost = |reason: String| Lost::new(Some(leader), reason).into_status();
         let mut channel = self.connect(leader).await?;
@@ -384,7 +389,7 @@ impl Gate {
     }
 }
 
-/// The leader, or this manager that leads, did not answer.
+/// A failed attempt to have the leader serve a request. `leader` is `None` if this manager was the leader.
 struct Lost {
     leader: Option<String>,
     reason: String,
@@ -409,7 +414,7 @@ async fn answer(services: &mut Routes, request: Request<Body>) -> Result<Respons
     services.call(request).await.map_err(|error| match error {})
 }
 
-/// Says for whom it is asked, and which request it is.
+/// Adds the headers that carry the actor, the request ID and the original caller's certificate to the leader.
 fn mark(mut request: Request<Body>, origin: &Origin) -> Result<Request<Body>, Status> {
     if let Some(By(by)) = request.extensions().get()
         && let Ok(by) = HeaderValue::from_bytes(by.as_bytes())
@@ -429,7 +434,7 @@ fn mark(mut request: Request<Body>, origin: &Origin) -> Result<Request<Body>, St
     Ok(request)
 }
 
-/// Takes note of who asks and which request it is, as another manager says; nobody else is believed.
+/// Moves the actor and request ID headers into request extensions. Discards the headers unless the sender is a manager.
 fn heed(request: &mut Request<Body>, is_manager: bool) {
     let (by, number) = (request.headers_mut().remove(BY), request.headers_mut().remove(NUMBER));
     if let Some(by) = by.filter(|_| is_manager) {
@@ -441,7 +446,7 @@ fn heed(request: &mut Request<Body>, is_manager: bool) {
     }
 }
 
-/// Whether another manager passes a request on, which can ask the next leader instead.
+/// Returns whether the request was forwarded by another manager, which can retry it on the next leader.
 pub fn is_passed_on(headers: &HeaderMap) -> bool {
     headers.contains_key(BY) || headers.contains_key(NUMBER)
 }

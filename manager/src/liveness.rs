@@ -1,41 +1,42 @@
-//! Whether nodes are heard of. `step(machine, event, now)`; time is a count that only goes forward, whoever holds it.
+//! The state machine for node heartbeat deadlines: `step(machine, event, now)`. The caller supplies a monotonic time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{ClusterSpec, NodeId};
 
-/// So many times an agent says that it lives, within the time after which it is down.
+/// The number of heartbeats that an agent sends per timeout period.
 const BEATS: u32 = 3;
 
-/// Time between two heartbeats of an agent that is down when it is not heard of for `patience`.
+/// Returns the interval between an agent's heartbeats for the given heartbeat timeout.
 pub fn period(patience: Duration) -> Duration {
     patience / BEATS
 }
 
-/// Besides its lease and the time that a container is given to end: a leader that no longer leads may renew leases for a second before it
-/// notices, and what is killed takes a moment to go.
+/// Safety margin on top of a lease and the stop grace period. A deposed leader may renew leases for a second before it
+/// notices, and a killed process takes a moment to exit.
 const SLACK: Duration = Duration::from_secs(2);
-/// Clocks of two machines differ by less than one part in so many.
+/// The clock rates of two machines are assumed to differ by less than one part in this number.
 const DRIFT: u32 = 100;
 
-/// How long after a node was last heard of no container runs there any more that needs its lease, and has `grace` to end.
+/// Returns how long after a node's last heartbeat its lease-bound containers are guaranteed to have stopped. `grace` is
+/// their stop grace period.
 pub fn lapse(lease: Duration, grace: Duration) -> Duration {
     let run = lease.saturating_add(grace);
     run.saturating_add(run / DRIFT).saturating_add(SLACK)
 }
 
-/// When each node was last heard of. A new leader begins with an empty one, and every deadline afresh.
+/// The time of each node's last heartbeat. A new leader starts with no entries, so all deadlines restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Liveness {
-    /// How long a node may be silent.
+    /// How long a node may go without a heartbeat before it is down.
     patience: Duration,
-    /// Leases that were given for another time have ended then.
+    /// The time by which all leases granted under an earlier timeout have expired.
     ended: Duration,
     heard: BTreeMap<NodeId, Duration>,
-    /// Those that are not down, the one that was heard of first before all others.
+    /// The nodes that are not down, oldest heartbeat first.
     order: BTreeSet<(Duration, NodeId)>,
-    /// Those whose machines answer while their daemons do not.
+    /// Nodes whose machine responds but whose daemon does not.
     standing: BTreeSet<NodeId>,
 }
 
@@ -46,12 +47,12 @@ impl Default for Liveness {
     }
 }
 
-/// What happens to a node.
+/// An input to the liveness state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// It is in the state, heard of or not.
+    /// The node exists in the state. This starts its deadline if it has none yet.
     Known(NodeId),
-    /// Its session began or it said something.
+    /// The node opened a session or sent a message.
     Heard(NodeId),
     /// Time has passed.
     Tick,
@@ -61,7 +62,8 @@ pub enum Event {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Down(pub NodeId);
 
-/// One move; `now` is the time since some fixed moment.
+/// Processes one event and returns the nodes that have just missed their deadline. `now` is the time since an arbitrary
+/// fixed point.
 pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
     match event {
         Event::Known(node) if liveness.heard.contains_key(&node) => Vec::new(),
@@ -85,38 +87,38 @@ pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
 }
 
 impl Liveness {
-    /// How long a node may be silent.
+    /// Returns how long a node may go without a heartbeat.
     pub fn patience(&self) -> Duration {
         self.patience
     }
 
-    /// From now on a node may be silent for so long.
+    /// Changes the heartbeat timeout, and records when leases granted under the old timeout expire.
     pub fn be_patient(&mut self, patience: Duration, now: Duration) {
         self.ended = self.ended.max(now + self.patience);
         self.patience = patience;
     }
 
-    /// How long after a node was last heard of, at this time, it may have had a lease.
+    /// Returns the longest lease that a node may hold, measured from its last heartbeat at the given time.
     pub fn lease(&self, heard: Duration) -> Duration {
         self.patience.max(self.ended.saturating_sub(heard))
     }
 
-    /// The daemons of these nodes, and of no others, are there and say nothing.
+    /// Replaces the set of nodes whose daemon is hung.
     pub fn stand_still(&mut self, nodes: BTreeSet<NodeId>) {
         self.standing = nodes;
     }
 
-    /// Whether a node's daemon is there and says nothing.
+    /// Returns whether the node's daemon is running but unresponsive.
     pub fn stands_still(&self, node: NodeId) -> bool {
         self.standing.contains(&node)
     }
 
-    /// The nearest deadline.
+    /// Returns the nearest heartbeat deadline.
     pub fn next(&self) -> Option<Duration> {
         self.order.first().map(|(at, _)| *at + self.patience)
     }
 
-    /// How long a node has not been heard of; nothing is known of the time before this leader.
+    /// Returns the time since the node's last heartbeat. Time before this leader's term is not counted.
     pub fn silence(&self, node: NodeId, now: Duration) -> Duration {
         self.heard.get(&node).map_or(Duration::ZERO, |at| now.saturating_sub(*at))
     }
@@ -148,10 +150,11 @@ mod tests {
         assert_eq!(liveness.lease(seconds(6)), seconds(60));
         liveness.be_patient(seconds(20), seconds(10));
         liveness.be_patient(seconds(5), seconds(11));
-        // Whoever was heard of before has one until 70 s, and whoever is heard of later has no longer one.
+        // Leases granted before the change last until 70 s. Later leases do not extend beyond that, except by the new
+        // timeout.
         assert_eq!((liveness.patience(), liveness.lease(seconds(10))), (seconds(5), seconds(60)));
         assert_eq!([30, 65, 99].map(|heard| liveness.lease(seconds(heard))), [40, 5, 5].map(seconds));
-        // 15 s to lapse and to end, a hundredth for the clocks, and the slack.
+        // 15 s for the lease and grace period, plus 1% clock drift, plus the safety margin.
         assert_eq!(lapse(seconds(5), seconds(10)), Duration::from_millis(17_150));
     }
 }

@@ -1,5 +1,6 @@
-//! Keeps what is on this manager's disk locked as the state says: the key of everything there is wrapped by the cluster's unlock key, which
-//! itself is only in the state, and so never in the clear on a disk.
+//! Autolock: keeps this manager's on-disk state locked according to the cluster settings. The data encryption key is
+//! wrapped with the cluster's unlock key. The unlock key is stored only in the encrypted state, so it is never on disk
+//! in plain text.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,34 +13,35 @@ use crate::error::Error;
 use crate::state::State;
 use crate::store::Store;
 
-/// How often what failed is tried again.
+/// Delay before retrying a failed write of the key file.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What a manager's state is locked with; follows the state as long as this value lives.
+/// Holds the manager's current unlock key, and keeps it in sync with the cluster state until dropped.
 pub struct Lock {
     key: watch::Sender<Option<KeptKey>>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Lock {
-    /// Begins with the key that has opened the state, if it was locked. Needs a tokio runtime.
+    /// Starts following the cluster's unlock key. `unlock` is the key that unlocked the state, if it was locked.
+    /// Requires a tokio runtime.
     pub fn follow(store: Arc<Store>, unlock: Option<KeptKey>) -> Self {
         let key = watch::channel(unlock).0;
         let task = tokio::spawn(run(store, key.clone()));
         Self { key, task: Mutex::new(Some(task)) }
     }
 
-    /// The key now, and changes of it.
+    /// Returns a receiver for the current unlock key and its changes.
     pub fn key(&self) -> watch::Receiver<Option<KeptKey>> {
         self.key.subscribe()
     }
 
-    /// Follows no longer.
+    /// Stops following the cluster's unlock key.
     pub async fn end(&self) {
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
             task.abort();
-            // The only outcome after an abort is that it was aborted, or had ended.
+            // Ignore the result: the task was either aborted or had already finished.
             let _ = task.await;
         }
     }
@@ -53,7 +55,7 @@ impl Drop for Lock {
     }
 }
 
-/// What the state says; `None` while it says nothing yet.
+/// Returns the cluster's unlock key: `Some(None)` if autolock is off, or `None` if the state has no cluster yet.
 fn wanted(state: &State) -> Option<Option<KeptKey>> {
     let cluster = state.cluster.as_ref()?;
     Some(cluster.identity.as_ref().and_then(model::ClusterIdentity::unlock_key))

@@ -1,4 +1,4 @@
-//! One running manager: store, leader loops and services put together.
+//! A running manager: wires together the store, the leader loops and the gRPC services.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,30 +32,30 @@ use crate::reach::Reach;
 use crate::state::{Command, OpenCluster, Refusal};
 use crate::store::{Store, now};
 
-/// Where the state is, in the data directory.
+/// The subdirectory of the data directory that holds the manager's state.
 pub(crate) const RAFT: &str = "raft";
 
-/// How long a first start may take to make its cluster.
+/// Timeout for creating the cluster on the first start.
 const BOOTSTRAP: Duration = Duration::from_secs(30);
 
-/// Where and who.
+/// The configuration for starting a [`Manager`].
 #[derive(Debug, Clone)]
 pub struct ManagerConfig {
-    /// The manager keeps everything under `data_dir/raft`.
+    /// The manager stores all its data under `data_dir/raft`.
     pub data_dir: PathBuf,
-    /// This node, as its agent's identity says.
+    /// This node's ID, from its agent's identity.
     pub node: NodeId,
-    /// How other managers are spoken to.
+    /// The transport for calling other managers.
     pub peers: Peers,
-    /// The cluster that the node has joined, or opened to others; `None`: it is alone.
+    /// The swarm that the node has joined or initialized, or `None` for a standalone node.
     pub joins: Option<ClusterId>,
-    /// What opens the state of a manager that is locked.
+    /// The unlock key, if the manager's state is locked.
     pub unlock: Option<KeptKey>,
-    /// Who asks an external CA.
+    /// The client for an external CA.
     pub signers: Signers,
 }
 
-/// One running manager.
+/// A running manager.
 pub struct Manager {
     store: Arc<Store>,
     nodes: Arc<NodeWatch>,
@@ -68,10 +68,11 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Starts the manager, as the only one of a new cluster at the first start, and waits until it can answer.
+    /// Starts the manager and waits until it can serve requests. On the first start, it creates a new single-manager
+    /// cluster.
     ///
     /// # Errors
-    /// Files that can't be read or written, each by name; [`Error::NotReady`].
+    /// Fails with the file's name if a file cannot be read or written. Returns [`Error::NotReady`] on timeout.
     pub async fn start(config: ManagerConfig) -> Result<Self, Error> {
         let ManagerConfig { data_dir, node, peers, joins, unlock, signers } = config;
         let store = Arc::new(Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?);
@@ -89,7 +90,7 @@ impl Manager {
             imports: Arc::default(),
             signers,
         };
-        // With others there may be nobody to lead yet, and the node has to answer all the same.
+        // A swarm member does not wait: there may be no leader yet, and the node must serve requests regardless.
         if joins.is_some() {
             return Ok(manager);
         }
@@ -100,53 +101,51 @@ impl Manager {
         Ok(manager)
     }
 
-    /// The cluster whose state is in a data directory, if any.
+    /// Returns the ID of the cluster whose state is in `data_dir`, if any.
     ///
     /// # Errors
-    /// A key file that can't be used.
+    /// Fails if the key file is unusable.
     pub fn cluster_in(data_dir: &Path) -> Result<Option<ClusterId>, Error> {
         RaftKey::cluster_in(&data_dir.join(RAFT))
     }
 
-    /// Whether there is any state in a data directory.
+    /// Returns whether `data_dir` contains manager state.
     pub fn has_state(data_dir: &Path) -> bool {
         data_dir.join(RAFT).exists()
     }
 
-    /// Whether the state in a data directory needs the unlock key.
+    /// Returns whether the state in `data_dir` needs the unlock key.
     ///
     /// # Errors
-    /// A key file that can't be used.
+    /// Fails if the key file is unusable.
     pub fn is_locked(data_dir: &Path) -> Result<bool, Error> {
         RaftKey::is_wrapped_in(&data_dir.join(RAFT))
     }
 
-    /// The key that this manager's state is locked with now, and changes of it.
+    /// Returns a receiver for the key that currently locks this manager's state.
     pub fn unlock_key(&self) -> watch::Receiver<Option<KeptKey>> {
         self.lock.key()
     }
 
-    /// Seals this node's own key, so that it is locked with the state.
+    /// Encrypts this node's private key, so that it is locked together with the state.
     ///
     /// # Errors
-    /// [`Error::NodeKey`].
+    /// Returns [`Error::NodeKey`] if encryption fails.
     pub fn seal_node_key(&self, plain: &[u8]) -> Result<Vec<u8>, Error> {
         self.store.raft().seal_node_key(plain).map_err(Error::NodeKey)
     }
 
-    /// Opens it again, before the manager of this data directory starts.
+    /// Decrypts this node's private key before the manager for `data_dir` starts.
     ///
     /// # Errors
-    /// [`Error::Locked`], [`Error::WrongKey`], [`Error::NodeKey`].
+    /// Returns [`Error::Locked`] or [`Error::WrongKey`] if the unlock key is missing or wrong, and [`Error::NodeKey`]
+    /// if decryption fails.
     pub fn open_node_key(data_dir: &Path, unlock: Option<&KeptKey>, sealed: &[u8]) -> Result<Vec<u8>, Error> {
         let key = RaftKey::load_or_create(&data_dir.join(RAFT), true, None, unlock)?;
         key.sealer().and_then(|sealer| sealer.open(Place::NodeKey, sealed)).map_err(Error::NodeKey)
     }
 
-    /// Removes the state from a data directory that no manager runs on.
-    ///
-    /// # Errors
-    /// What could not be removed.
+    /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
         let dir = data_dir.join(RAFT);
         match std::fs::remove_dir_all(&dir) {
@@ -162,22 +161,22 @@ impl Manager {
         waited.map_err(|_| Error::NotReady { seconds: BOOTSTRAP.as_secs() })
     }
 
-    /// The replicated state.
+    /// Returns the store that holds the replicated state.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
     }
 
-    /// What all managers of the cluster know of the log.
+    /// Returns the cluster's feature level, which all of its managers support.
     pub fn level(&self) -> u32 {
         self.store.snapshot().cluster.as_ref().map_or(0, |cluster| cluster.level)
     }
 
-    /// What this manager counts.
+    /// Returns this manager's metrics.
     pub fn metrics(&self) -> Vec<model::Metric> {
         crate::metrics::metrics(&self.store)
     }
 
-    /// What clients talk to.
+    /// Returns the gRPC service for clients.
     pub fn control_service(&self) -> ControlServer<ControlApi> {
         ControlServer::new(ControlApi::new(
             self.store.clone(),
@@ -188,13 +187,13 @@ impl Manager {
         .max_decoding_message_size(MESSAGE_MAX)
     }
 
-    /// What agents talk to. Needs a tokio runtime.
+    /// Returns the gRPC service for agents. Requires a tokio runtime.
     pub fn dispatcher_service(&self) -> DispatcherServer<DispatcherApi> {
         let dispatcher = DispatcherApi::new(self.store.clone(), self.nodes.clone(), self.reach.clone());
         DispatcherServer::new(dispatcher).max_decoding_message_size(api::protocol::AGENT_MESSAGE_MAX)
     }
 
-    /// What nodes and other managers talk to, and commands of this machine: guarded by who asks.
+    /// Returns all gRPC services for nodes, other managers and local commands, behind the authorization middleware.
     pub fn gate(&self) -> Gate {
         let membership =
             MembershipServer::new(MembershipApi::new(self.store.clone(), self.signers.clone(), self.imports.clone()));
@@ -205,11 +204,12 @@ impl Manager {
         Gate::new(services, self.store.clone(), self.reach.clone(), self.peers.tls())
     }
 
-    /// Prepares the opening of a lone node's cluster to others: a CA, and the first certificate that it issues. Nothing is changed
-    /// before [`open`](Self::open).
+    /// Prepares `swarm init` on a standalone node by generating a CA and the node's first certificate. Nothing changes
+    /// until [`open`](Self::open) is called.
     ///
     /// # Errors
-    /// [`Error::PublicKey`], [`Error::Authority`]; [`Refusal::Exists`] if the cluster is open.
+    /// Returns [`Refusal::Exists`] if the swarm is already initialized, and [`Error::PublicKey`] or
+    /// [`Error::Authority`] if the certificate cannot be issued.
     pub fn prepare(&self, spec: ClusterSpec, public_key: &[u8]) -> Result<(ClusterIdentity, ca::Issued), Error> {
         let (cluster, now) = (self.store.cluster(), now());
         let is_open = self.store.snapshot().cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
@@ -222,10 +222,10 @@ impl Manager {
         Ok((identity, issued))
     }
 
-    /// Opens it.
+    /// Initializes the swarm, so that other nodes can join.
     ///
     /// # Errors
-    /// What the state refuses, and what keeps changes from being made.
+    /// Fails if the state machine rejects the command or the proposal cannot be committed.
     pub async fn open(&self, mut open: OpenCluster) -> Result<(), Error> {
         if open.address_pools.is_empty() {
             open.address_pools = allocator::default_pools();
@@ -233,12 +233,12 @@ impl Manager {
         self.store.propose(vec![Command::OpenCluster(Box::new(open))]).await.map(|_| ())
     }
 
-    /// Ends everything in order; open streams of both services end too.
+    /// Shuts the manager down gracefully. This also ends open control and dispatcher streams.
     pub async fn shutdown(&self) {
         let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(leader) = leader {
             leader.abort();
-            // The only outcome after an abort is that it was aborted, or had ended.
+            // Ignore the result: the task was either aborted or had already finished.
             let _ = leader.await;
         }
         self.lock.end().await;

@@ -1,4 +1,4 @@
-//! The membership API: what nodes ask of the managers to become, stay and cease to be nodes of the cluster.
+//! The membership API, which nodes call to join the cluster, renew their certificates and leave.
 
 mod certificates;
 mod import;
@@ -22,10 +22,10 @@ use crate::state::{Command, State};
 use crate::store::Store;
 use crate::throttle::Throttle;
 
-/// How long the others may take to do without a manager.
+/// How long a leaving manager waits to be removed from the Raft group.
 const RESIGN: Duration = Duration::from_secs(10);
 
-/// The service of this API.
+/// The gRPC service that implements the membership API.
 pub struct MembershipApi {
     store: Arc<Store>,
     signers: Signers,
@@ -34,15 +34,16 @@ pub struct MembershipApi {
     throttle: Throttle,
 }
 
-/// Where the managers of a cluster listen.
+/// Returns the listen addresses of the cluster's managers.
 pub fn addresses(state: &State) -> Vec<String> {
     let managers = state.nodes.values().filter(|node| node.spec.role == NodeRole::Manager);
     managers.filter_map(|node| node.manager.as_ref()).map(|manager| manager.address.clone()).collect()
 }
 
-/// The commands for a node that leaves. One that never connected is the remainder of a failed join, and is removed as well.
+/// Returns the commands for a leaving node. A node that never connected is left over from a failed join, so it is also
+/// removed.
 fn departure(state: &State, node: NodeId) -> Vec<Command> {
-    /// Each removal is remembered for months, so a join token must not cause them without bound.
+    /// Removed nodes are recorded for months, so the holder of a join token must not be able to add unlimited records.
     const REMOVED_MAX: usize = 1_000;
     let has_room = state.cluster.as_ref().is_some_and(|cluster| cluster.removed.len() < REMOVED_MAX);
     let never_connected = state.nodes.get(&node).is_some_and(|node| !node.has_connected());
@@ -55,7 +56,7 @@ fn caller<T>(request: &Request<T>) -> Caller {
 }
 
 impl MembershipApi {
-    /// Serves this store; `signers` ask an external CA, if that is the cluster's.
+    /// Creates the service. `signers` is the client to use if the cluster has an external CA.
     pub fn new(store: Arc<Store>, signers: Signers, imports: Arc<PendingImports>) -> Self {
         Self { store, signers, imports, import_turn: Arc::default(), throttle: Throttle::default() }
     }
@@ -74,15 +75,17 @@ impl MembershipApi {
         })
     }
 
-    /// The projects that run on this node and no other, by name.
+    /// Returns a summary of the Compose projects that are pinned to `node`.
     fn projects_of(&self, node: NodeId) -> String {
         let state = self.store.snapshot();
         let services = state.services.values().filter(|service| service.spec.placement.node == Some(node));
         Projects { services: services.cloned().collect(), ..Projects::default() }.summary()
     }
 
-    /// A manager that leaves takes no vote with it: it waits until the others do without. Where too few of these answer for that, it is
-    /// told so at once, and they do without as soon as they can.
+    /// Demotes a leaving manager and waits until it is out of the Raft group, so that the quorum does not count it.
+    ///
+    /// Fails immediately if the remaining managers would have no quorum. The node is then removed from the group as
+    /// soon as they do.
     async fn resign(&self, node: NodeId) -> Result<(), Status> {
         let spared = check_demotion(&self.store, node).await;
         self.demote(node).await?;
@@ -100,7 +103,7 @@ impl MembershipApi {
         tokio::time::timeout(RESIGN, out).await.map_err(late)
     }
 
-    /// Makes a node a worker, whatever its agent tells of it meanwhile.
+    /// Demotes a node to a worker, retrying if its agent updates the node concurrently.
     async fn demote(&self, node: NodeId) -> Result<(), Status> {
         loop {
             let known = self.store.snapshot().nodes.get(&node).cloned();

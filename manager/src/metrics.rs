@@ -1,4 +1,4 @@
-//! What a manager counts: of the state, of Raft, and of what it was asked to change. docs/METRICS.md lists all of it.
+//! Manager metrics for the cluster state, Raft and proposals. `docs/METRICS.md` lists them all.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,20 +9,20 @@ use crate::error::Error;
 use crate::state::State;
 use crate::store::Store;
 
-/// What came of proposals, since the manager's start.
+/// Counters for proposal outcomes since the manager started.
 #[derive(Debug, Default)]
 pub struct Proposals {
     applied: AtomicU64,
     refused: AtomicU64,
     failed: AtomicU64,
-    /// Microseconds that those which were answered took, together.
+    /// Total duration of applied and rejected proposals, in microseconds.
     time: AtomicU64,
-    /// When this manager last planned as the leader; 0: never.
+    /// The time of this manager's last plan as the leader, or 0 if it has never planned.
     planned_at: AtomicI64,
 }
 
 impl Proposals {
-    /// Counts one.
+    /// Records the outcome and duration of one proposal.
     pub fn count<T>(&self, result: &Result<T, Error>, took: Duration) {
         let counter = match result {
             Ok(_) => &self.applied,
@@ -35,7 +35,7 @@ impl Proposals {
         }
     }
 
-    /// The leader has looked at what is to be done.
+    /// Records that the leader computed a plan at `now`.
     pub fn planned(&self, now: Timestamp) {
         self.planned_at.store(now.0, Ordering::Relaxed);
     }
@@ -55,30 +55,28 @@ impl Proposals {
     }
 }
 
-/// How this manager's member of the Raft group stands.
+/// The status of this manager's Raft member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RaftView {
-    /// It leads.
     pub leads: bool,
-    /// It knows of a leader, or is it.
+    /// Whether a leader is known. It may be this manager.
     pub has_leader: bool,
-    /// Its term.
     pub term: u64,
-    /// Index of its last entry.
+    /// Index of the last log entry.
     pub last: u64,
-    /// Index of the last entry in its state.
+    /// Index of the last entry applied to the state.
     pub applied: u64,
-    /// Index of the last entry in its raft snapshot.
+    /// Index of the last entry in the Raft snapshot.
     pub snapshot: u64,
-    /// Members that vote.
+    /// Number of voting members.
     pub voters: usize,
-    /// Members that are brought up to date.
+    /// Number of non-voting members that are catching up.
     pub learners: usize,
-    /// Members that the leader has not heard of lately.
+    /// Number of members that have not responded to the leader recently.
     pub unreachable: usize,
 }
 
-/// Everything that a manager counts.
+/// Returns all metrics of a manager.
 pub fn metrics(store: &Store) -> Vec<Metric> {
     let mut metrics = of_raft(&store.raft().view());
     metrics.extend(store.proposals().metrics());
@@ -146,7 +144,7 @@ fn of_state(state: &State) -> Vec<Metric> {
     ]
 }
 
-/// What is done, or has been stopped by a user, rests as it should.
+/// Returns whether the task should be running. Completed tasks and tasks that a user stopped should not.
 fn is_wanted(task: &Task) -> bool {
     task.is_live() && !task.intent.stopped && task.status.state != TaskState::Complete
 }
@@ -168,7 +166,7 @@ fn tasks(state: &State) -> Metric {
         *counts.entry(task.status.state).or_default() += 1;
     }
     let count = |of| counts.get(&of).copied().unwrap_or(0);
-    // No task is ever seen in the state that only a wish can have.
+    // `Remove` is only a desired state, never an observed one.
     let states = TaskState::ALL.into_iter().filter(|state| *state != TaskState::Remove);
     let each = states.map(|of| (of.to_string(), count(of)));
     Metric::gauge("orca_tasks", "Tasks by state, those of the history among them.").of_each("state", each)

@@ -1,7 +1,7 @@
-//! How a cluster goes on with one manager: from a backup, or from what a manager that has lost the others still has.
+//! Recovers a cluster with a single manager, either from a backup or from the state of a manager that has lost quorum.
 //!
-//! A restored state is made beside the present one, in `raft.next`; what says whether it counts is the node's place in a cluster, which the
-//! caller keeps between [`prepare`] and [`settle`].
+//! A restored state is staged in `raft.next`, next to the current one. Whether it takes effect depends on the node's
+//! cluster membership, which the caller persists between [`prepare`] and [`settle`].
 
 use std::fs::{self, File};
 use std::io;
@@ -21,16 +21,15 @@ use crate::store::now;
 const NEXT: &str = "raft.next";
 const PARTIAL: &str = "raft.partial";
 
-/// The manager that a cluster goes on with.
+/// The manager that a recovered cluster starts with.
 #[derive(Debug, Clone)]
 pub struct Founder {
-    /// The node.
     pub node: NodeId,
-    /// The public key that it is known by, a point on P-256.
+    /// The node's P-256 public key.
     pub public_key: Vec<u8>,
-    /// Where it listens, `HOST:PORT`.
+    /// The manager's listen address, `HOST:PORT`.
     pub address: String,
-    /// Its key's wish for a certificate, which an external CA wants to see (PKCS #10, PEM).
+    /// The certificate signing request for the key (PKCS #10, PEM). An external CA requires it.
     pub certificate_request: String,
 }
 
@@ -47,10 +46,12 @@ impl Founder {
     }
 }
 
-/// Its first certificate, and what goes with it: the cluster, whom to trust there (PEM), and the digest of the CA that has issued it.
+/// Issues the seed manager's first certificate. Returns the cluster ID, the trusted CA certificates (PEM), the digest
+/// of the issuing CA, and the certificate.
 ///
 /// # Errors
-/// [`Error::Refused`] for a state that is not of an open cluster; [`Error::Authority`].
+/// Returns [`Error::Refused`] if the state is not that of a swarm, and [`Error::Authority`] if the CA cannot issue the
+/// certificate.
 pub async fn certificate(
     state: &State,
     founder: &Founder,
@@ -65,10 +66,10 @@ pub async fn certificate(
     Ok((cluster.id, identity.trusted(), ca::authority(identity)?, issued))
 }
 
-/// Makes the state of a backup ready to be taken over, with this manager as the only one.
+/// Stages the state from a backup, with this node as the only manager.
 ///
 /// # Errors
-/// Files that can't be written, each by name; [`Error::Refused`] for a backup of a node that was never opened to others.
+/// Fails if a file cannot be written. Returns [`Error::Refused`] for a backup of a node that was never part of a swarm.
 pub async fn prepare(data_dir: &Path, backup: &Backup, founder: &Founder) -> Result<(), Error> {
     let (partial, next) = (data_dir.join(PARTIAL), data_dir.join(NEXT));
     remove(&partial)?;
@@ -82,10 +83,10 @@ pub async fn prepare(data_dir: &Path, backup: &Backup, founder: &Founder) -> Res
     rename(&partial, &next)
 }
 
-/// Takes a state that was made ready over, if it is of this cluster; else forgets it. No manager may run.
+/// Activates a staged state if it belongs to `cluster`, and deletes it otherwise. The manager must not be running.
 ///
 /// # Errors
-/// What could not be moved or removed.
+/// Fails if a directory cannot be renamed or removed.
 pub fn settle(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(), Error> {
     remove(&data_dir.join(PARTIAL))?;
     let next = data_dir.join(NEXT);
@@ -98,10 +99,10 @@ pub fn settle(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(), Error> 
     rename(&next, &raft)
 }
 
-/// Makes this manager the only one of its cluster, with everything that is in its log. No manager may run.
+/// Makes this node the only manager of its cluster, keeping every entry in its log. The manager must not be running.
 ///
 /// # Errors
-/// Files that can't be read or written, each by name.
+/// Fails if the Raft files cannot be read or written.
 pub async fn refound(data_dir: &Path, founder: &Founder, unlock: Option<&KeptKey>) -> Result<(), Error> {
     let entry = |raft: u64| Ok(codec::encode_entry(&founder.entry(raft)?));
     rebuild::refound(&data_dir.join(RAFT), founder.node, &founder.address, unlock, entry).await

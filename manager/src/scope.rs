@@ -1,7 +1,8 @@
-//! What a plan has to look at: after a change, what may follow from it, and nothing else. Pure.
+//! Tracks which objects need reconciling after a state change. Pure.
 //!
-//! A cluster's leader plans after every change, so a plan must cost what has changed and not what there is. That nothing is
-//! forgotten is shown where it matters: whenever a simulated cluster has come to rest, a plan for everything must find nothing.
+//! The leader plans after every change, so the cost of a plan must depend on the size of the change, not of the
+//! cluster. The simulator checks that nothing is missed: whenever a simulated cluster has converged, a full plan must
+//! be empty.
 
 use std::collections::BTreeSet;
 
@@ -17,36 +18,36 @@ fn new_one<'a, K, V>(item: DiffItem<'_, 'a, K, V>) -> Option<&'a V> {
     }
 }
 
-/// Parts of the state.
+/// The parts of the state that need reconciling.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// All of it.
+    /// Whether the entire state is dirty.
     everything: bool,
     services: BTreeSet<ServiceId>,
     nodes: BTreeSet<NodeId>,
-    /// Services may be in each other's way, or have got out of it: what they claim for themselves has changed.
+    /// Whether a service's ports or addresses changed, which may create or resolve conflicts with other services.
     claims: bool,
-    /// Networks, secrets or configs may have lost their last user.
+    /// Whether a network, secret or config may have lost its last user.
     released: bool,
 }
 
 impl Scope {
-    /// The whole state.
+    /// Returns a set that covers the entire state.
     pub fn everything() -> Self {
         Self { everything: true, ..Self::default() }
     }
 
-    /// Whether there is nothing to look at.
+    /// Returns whether nothing needs reconciling.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// One service more.
+    /// Marks a service as dirty.
     pub fn add(&mut self, service: ServiceId) {
         self.services.insert(service);
     }
 
-    /// The services in it.
+    /// Returns the dirty services.
     pub fn services<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Service> + 'a> {
         match self.everything {
             true => Box::new(state.services.values()),
@@ -54,12 +55,12 @@ impl Scope {
         }
     }
 
-    /// The services whose addresses and ports may have to change.
+    /// Returns the services whose addresses and ports may need reallocating.
     pub fn claimants<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Service> + 'a> {
         if self.claims { Box::new(state.services.values()) } else { self.services(state) }
     }
 
-    /// The nodes whose leases may have to change.
+    /// Returns the nodes whose address blocks may need to change.
     pub fn nodes<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = NodeId> + 'a> {
         match self.everything {
             true => Box::new(state.nodes.keys().copied()),
@@ -67,17 +68,17 @@ impl Scope {
         }
     }
 
-    /// Whether objects may have lost their last user.
+    /// Returns whether a network, secret or config may have lost its last user.
     pub fn is_released(&self) -> bool {
         self.everything || self.released
     }
 
-    /// Objects may have lost their last user, and have not been looked at.
+    /// Records that unused networks, secrets and configs still need to be garbage-collected.
     pub fn release(&mut self) {
         self.released = true;
     }
 
-    /// Both together.
+    /// Adds everything in `other` to this set.
     pub fn join(&mut self, other: Self) {
         let Self { everything, services, nodes, claims, released } = other;
         self.everything |= everything;
@@ -87,7 +88,8 @@ impl Scope {
         self.released |= released;
     }
 
-    /// Takes in what may follow from what has changed between two states. Costs what differs, as they share the rest.
+    /// Marks everything that the change from `before` to `after` may affect. The states share structure, so the cost is
+    /// proportional to their difference.
     pub fn follow(&mut self, before: &State, after: &State) {
         if self.everything || before.cluster != after.cluster {
             *self = Self::everything();
@@ -98,7 +100,7 @@ impl Scope {
         self.follow_services(before, after, &mut touched);
         self.follow_nodes(before, after);
         self.follow_networks(before, after);
-        // What is of no stack, and has its name, stays whoever uses it.
+        // A current secret or config that belongs to no stack is kept even when unused.
         let mut secrets = before.secrets.diff(&after.secrets).filter_map(new_one);
         let mut configs = before.configs.diff(&after.configs).filter_map(new_one);
         self.released |= secrets.any(|secret| secret.superseded || secret.spec.stack.is_some());
@@ -111,17 +113,18 @@ impl Scope {
         for (old, new) in before.tasks.changes(&after.tasks) {
             let Some(task) = new.or(old) else { continue };
             touched.insert(task.service);
-            // It counts for its node's addresses from when it comes, whatever becomes of it there.
+            // A task counts towards its node's address usage from the moment it is assigned, regardless of its later
+            // status.
             let comes = old.is_none_or(|old| old.node != task.node || old.spec != task.spec);
             if comes && !task.spec.network.attachments().is_empty() {
                 self.nodes.extend(task.node);
             }
-            // The node may lose its leases with this task.
+            // The node may lose its address blocks along with this task.
             let left = old.filter(|old| old.needs_networks() && !old.spec.network.attachments().is_empty());
             if comes || !new.is_some_and(|new| new.needs_networks()) {
                 self.nodes.extend(left.and_then(|old| old.node));
             }
-            // What it used its service uses too, while that is as it was when the task was made.
+            // While the service still has the task's spec version, it references the same objects as the removed task.
             let is_declared = |service: &Service| service.spec_version == task.spec_version;
             if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
                 self.released = true;
@@ -145,13 +148,13 @@ impl Scope {
                 _ => false,
             };
             self.claims |= !declares_the_same;
-            // A service that is pinned to a node holds that node's leases.
+            // A service that is pinned to a node keeps that node's address blocks allocated.
             self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
             self.released |= old.is_some() && !declares_the_same;
         }
     }
 
-    /// Services that have tasks on the node, would have one because it is there, or are its own.
+    /// Marks each changed node and the services that have tasks on it, are global, or are pinned to it.
     fn follow_nodes(&mut self, before: &State, after: &State) {
         let without_meta = |node: &Node| Node { meta: Meta::default(), ..node.clone() };
         let mut changed = BTreeSet::new();
@@ -177,7 +180,8 @@ impl Scope {
         self.nodes.extend(changed);
     }
 
-    /// Another subnet takes all addresses along; parts that nodes are given change nothing for others, but those that they have lost.
+    /// A subnet change invalidates all addresses on a network. Granting address blocks to nodes affects nothing else,
+    /// but revoking blocks does.
     fn follow_networks(&mut self, before: &State, after: &State) {
         let has_all = |old: &Network, new: &Network| {
             let mut parts = old.leases.iter();
@@ -206,12 +210,12 @@ impl Scope {
         }
     }
 
-    /// What depends on a touched service may start, and what it depends on may end.
+    /// Marks the dependents of each touched service, which may now start, and its dependencies, which may now stop.
     fn follow_dependencies(&mut self, before: &State, after: &State, touched: &BTreeSet<ServiceId>) {
         let service = |id: &ServiceId| after.services.get(id).or_else(|| before.services.get(id));
         let members = touched.iter().filter_map(service).filter_map(|service| service.spec.stack.as_ref());
         let stacks: BTreeSet<&str> = members.map(|member| member.stack.as_str()).collect();
-        // Those that are gone too: what they depended on may end now.
+        // Include removed services, because their dependencies may now stop.
         for (stack, state) in stacks.iter().flat_map(|stack| [(*stack, before), (*stack, after)]) {
             for service in state.services_of_stack(stack) {
                 let keys = service.spec.depends_on.keys();

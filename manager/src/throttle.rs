@@ -1,4 +1,4 @@
-//! [`Budgets`] on the real clock, shared by concurrent requests.
+//! A thread-safe wrapper around [`Budgets`] that uses the real clock.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use tonic::Status;
 
 use crate::worker_input::{Account, Budgets};
 
-/// Rate limits for workers. They live in the leader's memory and outlast sessions.
+/// Rate limits for workers. They are kept in the leader's memory and persist across sessions.
 pub struct Throttle {
     start: Instant,
     budgets: Mutex<Budgets>,
@@ -26,10 +26,10 @@ impl Throttle {
         self.budgets.lock().unwrap_or_else(PoisonError::into_inner).try_spend(account, bytes, self.start.elapsed())
     }
 
-    /// Charges a session or a certificate renewal of `node`.
+    /// Charges a new session or a certificate renewal to `node`.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED`; the node retries by itself.
+    /// Returns `RESOURCE_EXHAUSTED` if the budget is used up. The node retries automatically.
     pub fn admit_request(&self, node: NodeId, bytes: usize) -> Result<(), Status> {
         self.try_spend(Account::Requests(node), bytes).map_err(|wait| {
             Status::resource_exhausted(format!("node {node} sends too many requests: retry in {wait:.0?}"))

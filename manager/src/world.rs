@@ -1,4 +1,4 @@
-//! A small world for the tests of the pure rooms: a state, a clock and ids that count on, and short ways to declare things.
+//! Test fixture for the pure modules: a state with a fake clock and deterministic IDs, and helpers for building specs.
 
 use std::time::Duration;
 
@@ -14,35 +14,35 @@ use crate::liveness::{self, Liveness};
 use crate::orchestrator::lost;
 use crate::state::{ApplyStack, Command, Entry, Event, IdSource, Recreate, Refusal, State, apply, invariants};
 
-/// Whatever a node was waited for, it has not come.
+/// A duration that exceeds every node timeout.
 const AGES: Duration = Duration::from_secs(86_400);
 
-/// The stack of the tests.
+/// The name of the test stack.
 pub const STACK: &str = "shop";
 
 /// The address of the node that [`World::joined`] admits.
 pub const JOINER: &str = "10.0.0.9";
 
-/// A state and what changes it. Every change is checked against the invariants.
+/// A simulated cluster for unit tests. The state's invariants are checked after every change.
 #[derive(Debug, Clone)]
 pub struct World {
     pub state: State,
     pub now: Timestamp,
     pub ids: IdSource,
     agenda: Agenda,
-    /// By how much the managers' clock was set, in nanoseconds.
+    /// Total adjustment of the managers' wall clock, in nanoseconds.
     set_by: i64,
 }
 
 impl State {
-    /// The cluster, to change it past all commands.
+    /// Returns the cluster object for direct modification, bypassing commands.
     pub fn cluster_mut(&mut self) -> &mut model::Cluster {
         std::sync::Arc::make_mut(self.cluster.as_mut().unwrap())
     }
 }
 
 impl World {
-    /// A cluster with so many nodes, `node(1)` and on.
+    /// Creates a cluster with `nodes` nodes, numbered from `node(1)`.
     pub fn new(nodes: u128) -> Self {
         let (state, agenda) = (State::default(), Agenda::default());
         let mut world = Self { state, now: Timestamp(1_000), ids: IdSource::new(7), agenda, set_by: 0 };
@@ -54,14 +54,15 @@ impl World {
         world
     }
 
-    /// A standalone node that runs `stack`. Its id is not the one that it gets in [`joined`](Self::joined).
+    /// Creates a standalone node that runs `stack`. Its ID differs from the one that it gets in
+    /// [`joined`](Self::joined).
     pub fn alone(stack: Stack) -> Self {
         let mut world = Self::new(0);
         world.ids = IdSource::new(99);
         world.take([Command::RegisterNode { node: node(8), description: description() }]);
         world.up(stack).unwrap();
         world.converge();
-        // Its containers are not those of the cluster.
+        // Give its containers IDs that differ from those in the cluster.
         let rename = |container: &mut ContainerStatus| container.id = ContainerId::from_random([8; 32]);
         for task in world.state.tasks.values().cloned().collect::<Vec<_>>() {
             world.report(&task, task.status.state, |status| status.container.iter_mut().for_each(rename));
@@ -69,7 +70,7 @@ impl World {
         world
     }
 
-    /// An open cluster that has admitted `node(9)`, which has not connected yet.
+    /// Creates a swarm that has admitted `node(9)`, which has not connected yet.
     pub fn joined() -> Self {
         let mut world = Self::new(1);
         // Later than anything that happened on the standalone node.
@@ -89,7 +90,7 @@ impl World {
         self.take([Command::AdmitNode { node: node(number), key, role, address, availability }]);
     }
 
-    /// Applies commands in one entry.
+    /// Applies `commands` as one entry and returns the result.
     pub fn entry(&mut self, commands: impl IntoIterator<Item = Command>) -> Result<Vec<Event>, Refusal> {
         self.now = Timestamp(self.now.0 + 1);
         let before = self.state.clone();
@@ -99,23 +100,23 @@ impl World {
         result
     }
 
-    /// Applies commands that must be taken.
+    /// Applies `commands` as one entry. Panics if the entry is rejected.
     pub fn take(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Event> {
         self.entry(commands).unwrap()
     }
 
-    /// Declares a stack.
+    /// Deploys a stack with the default options.
     pub fn up(&mut self, stack: Stack) -> Result<Vec<Event>, Refusal> {
         self.up_with(stack, |_| ())
     }
 
-    /// Declares a stack in another way than the usual one.
+    /// Deploys a stack with options modified by `change`.
     pub fn up_with(&mut self, stack: Stack, change: impl FnOnce(&mut ApplyStack)) -> Result<Vec<Event>, Refusal> {
         let command = self.apply_command(stack, change);
         self.entry([command])
     }
 
-    /// The command that declares a stack.
+    /// Builds the command that deploys a stack.
     pub fn apply_command(&mut self, stack: Stack, change: impl FnOnce(&mut ApplyStack)) -> Command {
         let mut apply = ApplyStack {
             stack,
@@ -133,7 +134,8 @@ impl World {
         Command::ApplyStack(Box::new(apply))
     }
 
-    /// Plans as a leader does until the cores have nothing to add, and applies it. Then there is nothing to add anywhere.
+    /// Plans and applies changes as the leader does, until the plan is empty. Then asserts that a full plan is empty
+    /// too.
     pub fn settle(&mut self) {
         for _ in 0..50 {
             let lost = lost::give_up(&self.state, &self.silent(), AGES);
@@ -159,7 +161,7 @@ impl World {
         panic!("the cores do not come to rest");
     }
 
-    /// As a leader knows it that has heard of no node for ages.
+    /// Returns the liveness state of a leader that has received no heartbeats.
     fn silent(&self) -> Liveness {
         let mut liveness = Liveness::default();
         for node in self.state.nodes.keys() {
@@ -168,25 +170,25 @@ impl World {
         liveness
     }
 
-    /// Lets the time of the next deadline come, if there is one.
+    /// Advances the clock to the next deadline. Returns `false` if there is none.
     pub fn wait(&mut self) -> bool {
         let Some(at) = self.agenda.plan(&self.state, self.now, &mut self.ids).plan.wake_at else { return false };
         self.now = self.now.max(at);
         true
     }
 
-    /// Somebody sets the managers' clock, forth or back.
+    /// Shifts the managers' wall clock forwards or backwards by `nanos`.
     pub fn set_clock(&mut self, nanos: i64) {
         (self.now.0, self.set_by) = (self.now.0 + nanos, self.set_by + nanos);
     }
 
-    /// Another manager leads, whose clock is ahead by so much.
+    /// Simulates the election of a new leader whose clock is ahead by `nanos`.
     pub fn elect(&mut self, nanos: i64) {
         self.agenda = Agenda::default();
         self.set_clock(nanos);
     }
 
-    /// Converges, and waits for every deadline.
+    /// Converges repeatedly, advancing the clock until no deadlines remain.
     pub fn finish(&mut self) {
         for _ in 0..200 {
             self.converge();
@@ -197,7 +199,7 @@ impl World {
         panic!("deadlines have no end");
     }
 
-    /// Another spec for a service.
+    /// Updates the spec of the service with this key.
     pub fn update(&mut self, key: &str, change: impl FnOnce(&mut ServiceSpec)) {
         let service = self.service(key).clone();
         let mut spec = Box::new(service.spec);
@@ -205,29 +207,29 @@ impl World {
         self.take([Command::UpdateService { service: service.id, spec, seen: service.meta.version }]);
     }
 
-    /// Tasks of a service that are to be there.
+    /// Returns the live tasks of the service with this key.
     pub fn live(&self, key: &str) -> Vec<Task> {
         self.tasks(key).into_iter().filter(Task::is_live).collect()
     }
 
-    /// The service of this key.
+    /// Returns the service with this key.
     pub fn service(&self, key: &str) -> &Service {
         self.state.service_of_stack(STACK, key).unwrap()
     }
 
-    /// The tasks of the service of this key.
+    /// Returns all tasks of the service with this key.
     pub fn tasks(&self, key: &str) -> Vec<Task> {
         self.state.tasks_of(self.service(key).id).cloned().collect()
     }
 
-    /// The only task of the service of this key.
+    /// Returns the only task of the service with this key.
     pub fn task(&self, key: &str) -> Task {
         let tasks = self.tasks(key);
         assert_eq!(tasks.len(), 1, "{key} has {} tasks", tasks.len());
         tasks[0].clone()
     }
 
-    /// The agent of the task's node reports a state, changed in some way.
+    /// Reports `state` for a task as its agent would, after applying `change` to the status.
     pub fn report(&mut self, task: &Task, state: TaskState, change: impl FnOnce(&mut TaskStatus)) {
         let task = self.state.tasks[&task.id].clone();
         let mut status = TaskStatus { state, revision: task.status.revision + 1, at: self.now, ..task.status.clone() };
@@ -235,7 +237,7 @@ impl World {
         self.take([Command::ReportStatuses { node: task.node.unwrap(), reports: vec![(task.id, status)] }]);
     }
 
-    /// Agents do what is wanted of every task: run it, or end it.
+    /// Simulates the agents: moves every assigned task to its desired state.
     pub fn run_agents(&mut self) {
         for task in self.state.tasks.values().cloned().collect::<Vec<_>>() {
             if task.node.is_none() || task.status.state.is_terminal() {
@@ -254,20 +256,20 @@ impl World {
         }
     }
 
-    /// A task's container runs.
+    /// Reports that a task's container is running.
     pub fn run(&mut self, task: &Task, health: Health) {
         self.report(task, TaskState::Running, |status| {
             status.container = Some(container(ContainerPhase::Running, health))
         });
     }
 
-    /// A task's container has ended by itself.
+    /// Reports that a task's container has exited with `code`.
     pub fn end(&mut self, task: &Task, state: TaskState, code: i32) {
         let ended = ContainerStatus { exit_code: Some(code), ..container(ContainerPhase::Exited, Health::None) };
         self.report(task, state, |status| status.container = Some(ended));
     }
 
-    /// Cores and agents in turn until nothing changes.
+    /// Alternates between the reconcilers and the agents until the state stops changing.
     pub fn converge(&mut self) {
         for _ in 0..50 {
             let before = self.state.version;
@@ -281,7 +283,7 @@ impl World {
     }
 }
 
-/// A service of the stack whose tasks give way one after the other.
+/// Returns a service of the test stack that uses rolling updates.
 pub fn rolling(key: &str, change: impl FnOnce(&mut UpdateConfig)) -> ServiceSpec {
     let mut update = UpdateConfig::default();
     change(&mut update);
@@ -290,17 +292,17 @@ pub fn rolling(key: &str, change: impl FnOnce(&mut UpdateConfig)) -> ServiceSpec
     spec
 }
 
-/// A node's id.
+/// Returns the ID of test node number `id`.
 pub fn node(id: u128) -> NodeId {
     NodeId::from_random(1000 + id)
 }
 
-/// Four CPUs, 8 GB.
+/// Returns a node description with four CPUs and 8 GB of memory.
 pub fn description() -> NodeDescription {
     NodeDescription { nano_cpus: 4_000_000_000, memory: 8_000_000_000, ..NodeDescription::default() }
 }
 
-/// A container's observed state, with an address that no test looks at.
+/// Returns a container status with a placeholder network attachment.
 pub fn container(phase: ContainerPhase, health: Health) -> ContainerStatus {
     ContainerStatus {
         id: ContainerId::from_random([7; 32]),
@@ -317,7 +319,7 @@ pub fn container(phase: ContainerPhase, health: Health) -> ContainerStatus {
     }
 }
 
-/// A service of the stack, on the stack's network.
+/// Returns a service of the test stack, attached to the stack's network.
 pub fn service(key: &str) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: format!("{STACK}-{key}"),
@@ -329,33 +331,33 @@ pub fn service(key: &str) -> ServiceSpec {
     spec
 }
 
-/// The stack's network.
+/// The name of the test stack's network.
 pub const NET: &str = "shop_default";
 
-/// An attachment to a network.
+/// Returns an attachment to the named network.
 pub fn on(network: &str) -> AttachmentSpec {
     AttachmentSpec { network: network.into(), ..AttachmentSpec::default() }
 }
 
-/// The stack with these services and its network.
+/// Returns the test stack with these services and its default network.
 pub fn stack(services: impl IntoIterator<Item = ServiceSpec>) -> Stack {
     let services = services.into_iter().collect();
     Stack { name: STACK.into(), services, networks: vec![network(NET, &[])], ..Stack::default() }
 }
 
-/// A network of the stack.
+/// Returns a network of the test stack.
 pub fn network(name: &str, subnets: &[&str]) -> NetworkSpec {
     let subnets = subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
     NetworkSpec { name: name.into(), stack: Some(STACK.into()), subnets, ..NetworkSpec::default() }
 }
 
-/// A secret of the stack.
+/// Returns a secret of the test stack.
 pub fn secret(name: &str, data: &str) -> SecretSpec {
     let data = SecretData::new(data.into());
     SecretSpec { name: name.into(), labels: Default::default(), stack: Some(STACK.into()), data, template: false }
 }
 
-/// A config of the stack.
+/// Returns a config of the test stack.
 pub fn config(name: &str, data: &str) -> ConfigSpec {
     ConfigSpec {
         name: name.into(),
@@ -366,12 +368,12 @@ pub fn config(name: &str, data: &str) -> ConfigSpec {
     }
 }
 
-/// A use of a secret.
+/// Returns a reference that mounts the named secret.
 pub fn secret_file(name: &str) -> SecretFile {
     SecretFile { secret: name.into(), id: None, template: false, file: target() }
 }
 
-/// A use of a config.
+/// Returns a reference that mounts the named config.
 pub fn config_file(name: &str) -> ConfigFile {
     ConfigFile { config: name.into(), id: None, template: false, file: target() }
 }
@@ -380,12 +382,12 @@ fn target() -> FileTarget {
     FileTarget { path: "/run/file".into(), uid: "0".into(), gid: "0".into(), mode: 0o444 }
 }
 
-/// So many replicas.
+/// Returns the replicated service mode with this replica count.
 pub fn replicas(replicas: u32) -> ServiceMode {
     ServiceMode::Replicated { replicas }
 }
 
-/// A published TCP port; `None`: any.
+/// Returns a published TCP port. `None` lets the allocator choose the port number.
 pub fn port(published: Option<u16>) -> PortSpec {
     PortSpec {
         host_ip: None,
@@ -399,7 +401,7 @@ pub fn port(published: Option<u16>) -> PortSpec {
     }
 }
 
-/// A dependency that is required and does not restart.
+/// Returns a required dependency that does not trigger restarts.
 pub fn dependency(condition: DependencyCondition) -> Dependency {
     Dependency { condition, restart: false, required: true }
 }

@@ -1,4 +1,4 @@
-//! A whole manager, talked to as clients and agents do: over a unix socket.
+//! Integration tests of a complete manager, accessed over a Unix socket as clients and agents do.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::transport::{Channel, Server};
 use tonic::{Code, Streaming};
 
-/// A manager behind a socket, in a directory of its own.
+/// A manager that serves a Unix socket in a temporary directory.
 struct House {
     dir: tempfile::TempDir,
     manager: Manager,
@@ -48,7 +48,7 @@ impl House {
         };
         let manager = Manager::start(config).await.unwrap();
         let socket: PathBuf = dir.path().join("orca.sock");
-        // One that an earlier house has left.
+        // Remove the socket left by a previous manager.
         let _ = std::fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).unwrap();
         let (control, dispatcher) = (manager.control_service(), manager.dispatcher_service());
@@ -70,7 +70,7 @@ impl House {
         api::client::control_client(self.channel.clone(), Default::default())
     }
 
-    /// Ends the manager, then the server, whose streams must end by themselves.
+    /// Shuts down the manager and then the server. The server's streams must end without being forced.
     async fn close(mut self) -> tempfile::TempDir {
         self.manager.shutdown().await;
         let _ = self.stop.take().unwrap().send(());
@@ -89,7 +89,7 @@ fn node() -> NodeId {
     NodeId::from_random(11)
 }
 
-/// An agent that holds what it is told and says what the test wants.
+/// A fake agent that stores its assignments and sends whatever the test specifies.
 struct Agent {
     to: mpsc::Sender<AgentMessage>,
     from: Streaming<ManagerMessage>,
@@ -346,7 +346,7 @@ async fn an_agent_that_reads_nothing_holds_nobody_up_and_gets_the_newest() {
     let house = House::new().await;
     let mut agent = Agent::join(&house.channel).await;
     for change in 1..=CHANGES {
-        // More than fits on the way to an agent, all changes together.
+        // Together, the changes exceed what the stream to an agent can buffer.
         let mut stack = stack(1);
         stack.services[0].container.labels = [("change".to_owned(), change.to_string().repeat(200_000))].into();
         let request = ApplyStackRequest { stack: Some(stack.into()), ..ApplyStackRequest::default() };
@@ -356,7 +356,7 @@ async fn an_agent_that_reads_nothing_holds_nobody_up_and_gets_the_newest() {
             let task = agent.held.tasks.values().next().unwrap().clone();
             agent.report(&task, TaskState::Running, 1).await;
         }
-        // The next task takes the place of the one before.
+        // Stop the old task so that the new one can replace it.
         for task in house.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
             agent.report(task, TaskState::Shutdown, 9).await;
         }
@@ -400,7 +400,7 @@ async fn what_must_not_run_twice_has_a_lease_for_each_heartbeat() {
     house.close().await;
 }
 
-/// The ticket of the next call.
+/// Waits for the next tunnel request and returns its ticket.
 async fn called(agent: &mut Agent) -> Vec<u8> {
     loop {
         let message = tokio::time::timeout(Duration::from_secs(10), agent.from.message()).await.expect("no call");
@@ -410,7 +410,7 @@ async fn called(agent: &mut Agent) -> Vec<u8> {
     }
 }
 
-/// Opens the connection that a ticket is for. It lasts as long as what is returned.
+/// Opens the tunnel for `ticket`. The tunnel stays open until the returned values are dropped.
 async fn carry(
     channel: &Channel,
     ticket: Vec<u8>,
@@ -421,7 +421,7 @@ async fn carry(
     client.carry(ReceiverStream::new(outgoing)).await.map(|opened| (pieces, opened))
 }
 
-/// Whoever sees a ticket later must not come between a manager and the node.
+/// An attacker who sees a ticket later must not be able to intercept traffic between the manager and the node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_called_for_one_connection() {
     let house = House::new().await;
@@ -439,7 +439,7 @@ async fn a_node_is_called_for_one_connection() {
     house.close().await;
 }
 
-/// Who follows a service calls for each of its tasks, of which a node may have more than it takes connections.
+/// Following a service's logs makes one call per task, and a node may have more tasks than its tunnel limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_share_connections_to_a_node() {
     let house = House::new().await;
@@ -464,7 +464,7 @@ async fn logs_share_connections_to_a_node() {
     house.close().await;
 }
 
-/// A small file system of its own; unmounted however the test ends.
+/// A small dedicated tmpfs that is unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {

@@ -1,4 +1,4 @@
-//! IP subnets and link addresses.
+//! IP subnets and MAC addresses.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A network prefix such as `10.4.0.0/24`; host bits are zero.
+/// An IP subnet in CIDR notation, such as `10.4.0.0/24`. The host bits are zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IpSubnet {
     address: IpAddr,
     prefix: u8,
 }
 
-/// A text that is no subnet, or a prefix too long for its family.
+/// The error returned for a malformed subnet, or a prefix that is too long for the address family.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a subnet: expected ADDRESS/PREFIX such as 10.4.0.0/24")]
 pub struct ParseSubnetError(String);
@@ -25,7 +25,7 @@ const fn width(address: IpAddr) -> u8 {
     }
 }
 
-/// The address as a number, aligned to the low end.
+/// Returns the address as an integer. An IPv4 address occupies the low 32 bits.
 fn bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(v4) => u128::from(u32::from(v4)),
@@ -35,61 +35,60 @@ fn bits(address: IpAddr) -> u128 {
 
 fn from_bits(family: IpAddr, bits: u128) -> IpAddr {
     match family {
-        // The caller keeps v4 numbers below 2^32.
+        // Callers keep IPv4 values below 2^32.
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::from(bits as u32)),
         IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::from(bits)),
     }
 }
 
 impl IpSubnet {
-    /// The subnet that `address` is in; `None` when the prefix is longer than the family's addresses.
+    /// Returns the subnet that contains `address`, or `None` if `prefix` is too long for the address family.
     pub fn new(address: IpAddr, prefix: u8) -> Option<Self> {
         let host_bits = width(address).checked_sub(prefix)?;
         let mask = u128::MAX.checked_shl(u32::from(host_bits)).unwrap_or(0);
         Some(Self { address: from_bits(address, bits(address) & mask), prefix })
     }
 
-    /// The first address: the network's own.
+    /// Returns the network address, which is the first address of the subnet.
     pub const fn network(&self) -> IpAddr {
         self.address
     }
 
-    /// Length of the prefix in bits.
+    /// Returns the prefix length in bits.
     pub const fn prefix(&self) -> u8 {
         self.prefix
     }
 
-    /// Whether this is an IPv4 subnet.
     pub const fn is_ipv4(&self) -> bool {
         self.address.is_ipv4()
     }
 
-    /// How many addresses there are, saturating at `u128::MAX` for `::/0`.
+    /// Returns the number of addresses in the subnet, saturating at `u128::MAX` for `::/0`.
     pub fn size(&self) -> u128 {
         1u128.checked_shl(u32::from(width(self.address) - self.prefix)).unwrap_or(u128::MAX)
     }
 
-    /// The address at `offset` from the first, if it lies inside.
+    /// Returns the address at `offset` from the network address, or `None` if that is outside the subnet.
     pub fn nth(&self, offset: u128) -> Option<IpAddr> {
         (offset < self.size()).then(|| from_bits(self.address, bits(self.address) + offset))
     }
 
-    /// The offset of `address` from the first, if it lies inside.
+    /// Returns the offset of `address` from the network address, or `None` if it is outside the subnet.
     pub fn offset_of(&self, address: IpAddr) -> Option<u128> {
         self.contains(address).then(|| bits(address) - bits(self.address))
     }
 
-    /// Whether `address` lies inside.
+    /// Returns whether `address` is in the subnet.
     pub fn contains(&self, address: IpAddr) -> bool {
         Self::new(address, self.prefix).is_some_and(|other| other == *self && address.is_ipv4() == self.is_ipv4())
     }
 
-    /// Whether the two share an address.
+    /// Returns whether the two subnets have an address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.contains(other.address) || other.contains(self.address)
     }
 
-    /// The `index`-th part of this subnet when cut into parts of `prefix` bits.
+    /// Splits the subnet into blocks with the prefix length `prefix` and returns the block at `index`.
     pub fn part(&self, prefix: u8, index: u128) -> Option<Self> {
         if prefix < self.prefix || prefix > width(self.address) {
             return None;
@@ -115,7 +114,7 @@ impl fmt::Debug for IpSubnet {
 impl FromStr for IpSubnet {
     type Err = ParseSubnetError;
 
-    /// Host bits may be set, as in `10.4.0.1/24`; they are dropped, as Docker does.
+    /// Parses CIDR notation. Host bits, as in `10.4.0.1/24`, are accepted and cleared, as in Docker.
     fn from_str(text: &str) -> Result<Self, ParseSubnetError> {
         let error = || ParseSubnetError(text.chars().take(80).collect());
         let (address, prefix) = text.split_once('/').ok_or_else(error)?;
@@ -138,18 +137,18 @@ impl<'de> Deserialize<'de> for IpSubnet {
     }
 }
 
-/// A link address such as `02:42:0a:04:00:07`.
+/// A MAC address such as `02:42:0a:04:00:07`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MacAddress([u8; 6]);
 
-/// A text that is no link address of a single device.
+/// The error returned for a string that is not a unicast MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a link address of one device: expected six hexadecimal bytes such as 02:42:0a:04:00:07")]
 pub struct ParseMacError(String);
 
 impl MacAddress {
-    /// The one that Docker gives a container with this address, locally administered.
-    /// From an IPv6 address the last four bytes are taken.
+    /// Returns the locally administered MAC address that Docker derives from a container's IP address. For IPv6, the
+    /// last four bytes are used.
     pub const fn of(address: IpAddr) -> Self {
         let [a, b, c, d] = match address {
             IpAddr::V4(address) => address.octets(),
@@ -161,7 +160,6 @@ impl MacAddress {
         Self([2, 0x42, a, b, c, d])
     }
 
-    /// Its bytes.
     pub const fn octets(self) -> [u8; 6] {
         self.0
     }
@@ -177,7 +175,7 @@ impl fmt::Display for MacAddress {
 impl FromStr for MacAddress {
     type Err = ParseMacError;
 
-    /// Bytes are divided by `:` or `-`; addresses of groups (an odd first byte) and of nobody (all zero) are none.
+    /// Parses six bytes separated by `:` or `-`. Rejects multicast addresses (odd first byte) and the all-zero address.
     fn from_str(text: &str) -> Result<Self, ParseMacError> {
         let error = || ParseMacError(text.chars().take(80).collect());
         let mut bytes = [0; 6];

@@ -1,4 +1,4 @@
-//! What a manager sends to an agent: everything that node needs to know, and the difference between two such sets.
+//! The assignments that a manager sends to an agent, and diffs between two sets of assignments.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,96 +11,92 @@ use crate::{
     NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, Task, TaskId, TaskState,
 };
 
-/// Everything that one node has to carry out or to know.
+/// The tasks that one node must run, and the cluster state that it needs to run them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Assignments {
-    /// Tasks of this node whose containers it must run, end or remove.
+    /// The node's tasks, whose containers the agent must run, stop or remove.
     pub tasks: BTreeMap<TaskId, Arc<Task>>,
-    /// Networks that it serves.
+    /// The networks that the node must set up.
     pub networks: BTreeMap<NetworkId, NetworkAssignment>,
-    /// Services reachable from those networks, or published.
+    /// The services that are reachable from the node's networks or that publish ports.
     pub endpoints: BTreeMap<ServiceId, ServiceEndpoint>,
-    /// Contents that its tasks refer to.
+    /// The payloads of the secrets that the node's tasks reference.
     pub secrets: BTreeMap<SecretId, SecretData>,
-    /// Contents that its tasks refer to.
+    /// The payloads of the configs that the node's tasks reference.
     pub configs: BTreeMap<ConfigId, Vec<u8>>,
-    /// The other nodes' ends of the mesh.
+    /// The WireGuard endpoints of the other nodes.
     pub peers: BTreeMap<NodeId, MeshEnd>,
-    /// Where this node is to listen for them, UDP; `None` where no other node can come.
+    /// The UDP port on which this node listens for mesh traffic. `None` if no other node can join the cluster.
     pub data_path_port: Option<u16>,
-    /// Who may reach published ports at this node.
+    /// The firewall rules for published ports on this node.
     pub firewall: Firewall,
-    /// Standalone containers of other nodes on the networks that this one serves.
+    /// The standalone containers of other nodes that are attached to this node's networks.
     pub neighbours: BTreeMap<NodeId, Vec<Attached>>,
 }
 
-/// A network as a node needs to know it.
+/// The configuration that a node needs to set up a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAssignment {
-    /// Which network.
     pub id: NetworkId,
-    /// Its name.
     pub name: String,
-    /// Its subnets.
     pub subnets: Vec<IpSubnet>,
-    /// The parts whose addresses this node may give out.
+    /// The address blocks from which this node may allocate addresses.
     pub blocks: Vec<IpSubnet>,
-    /// No way out.
+    /// Whether external access is disabled.
     pub internal: bool,
-    /// Standalone containers may join.
+    /// Whether standalone containers may attach to the network.
     pub attachable: bool,
-    /// Addresses that services claim for themselves, or that nodes were granted: nobody else is given one.
+    /// Static addresses that services request or that were granted to nodes. They are never allocated dynamically.
     pub fixed: Vec<IpAddr>,
-    /// What carries it, as in its spec.
+    /// The network driver, as in the network's spec.
     pub driver: String,
-    /// Options of the driver.
+    /// Driver options.
     pub options: BTreeMap<String, String>,
-    /// The node's own addresses in it, where they were asked for.
+    /// The gateway addresses that the user specified. The node uses them as its addresses on the network.
     pub gateways: Vec<IpAddr>,
-    /// Addresses that nobody is given.
+    /// Addresses that are never allocated.
     pub reserved: Vec<IpAddr>,
-    /// The parts whose addresses other nodes may give out, and single ones that their containers have besides.
+    /// The address blocks of other nodes, plus single addresses outside those blocks that their containers use.
     #[serde(default)]
     pub foreign: BTreeMap<NodeId, Vec<IpSubnet>>,
-    /// This node's claims, and those of others that stand.
+    /// This node's address claims, and the active claims of other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
 
-/// A service as seen from a network: its names, addresses and the tasks behind them.
+/// The DNS and load-balancing data of a service: its names, its addresses and its backend tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceEndpoint {
-    /// Which service.
     pub service: ServiceId,
-    /// Its full name.
+    /// The full service name.
     pub name: String,
-    /// Its labels, for templates in what its tasks are made from.
+    /// The service's labels, used to expand templates in its task specs.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Its stack and key there, which is its short name.
+    /// The service's stack and its key in that stack. The key is also its short name.
     pub stack: Option<StackMember>,
-    /// What its name means.
+    /// Whether the service name resolves to a VIP or to the task addresses.
     pub mode: EndpointMode,
-    /// Its networks.
     pub networks: Vec<EndpointNetwork>,
-    /// Its published ports.
+    /// The service's published ports.
     pub ports: Vec<PortSpec>,
-    /// Its tasks that have a running container.
+    /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
-    /// Addresses of tasks that were given up with their nodes: until these are heard again, nobody answers there.
+    /// The addresses of tasks that were orphaned when their nodes went down. They are unreachable until those nodes
+    /// reconnect.
     #[serde(default)]
     pub lost: Vec<IpAddr>,
-    /// Which of them a connection goes to.
+    /// The policy that selects a backend for a new connection.
     #[serde(default)]
     pub balancing: Balancing,
-    /// The version of the state in which the service, or a task that it leads to, had changed last when this was told. Where clients
-    /// are led to the same as before, a later one is not told.
+    /// The state version at which the service or one of its backends had last changed when this endpoint was sent. A
+    /// newer version is not sent if the routing is unchanged.
     #[serde(default)]
     pub version: u64,
 }
 
 impl ServiceEndpoint {
-    /// Whether both lead clients to the same, whatever states they are of.
+    /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.
     fn leads_as(&self, other: &Self) -> bool {
         let Self { service, name, labels, stack, mode, networks, ports, backends, lost, balancing, version: _ } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
@@ -109,40 +105,39 @@ impl ServiceEndpoint {
     }
 }
 
-/// A service on one network.
+/// A service's VIPs and aliases on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointNetwork {
-    /// Which network.
     pub network: NetworkId,
-    /// Its virtual addresses there; none with `dnsrr`.
+    /// The service's VIPs on the network. Empty in `dnsrr` mode.
     pub vips: Vec<IpAddr>,
-    /// Further names that DNS answers there.
+    /// Additional DNS names of the service on the network.
     pub aliases: Vec<String>,
-    /// No way out: published ports lead to another one, if there is one.
+    /// Whether the network is internal. Published ports are routed through another network if the service has one.
     #[serde(default)]
     pub internal: bool,
-    /// Its containers' packets do not come by the host: published ports lead to another one, or nowhere.
+    /// Whether container traffic bypasses the host (macvlan, ipvlan). Published ports are then routed through another
+    /// network, or not at all.
     #[serde(default)]
     pub elsewhere: bool,
 }
 
-/// A task behind a service.
+/// A task that backs a service's load balancer and DNS records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// Which task.
     pub task: TaskId,
-    /// Name of its container.
+    /// The name of the task's container.
     pub name: String,
-    /// On which node.
     pub node: NodeId,
-    /// Its addresses.
+    /// The container's networks and addresses.
     pub attachments: Vec<Attachment>,
-    /// Whether traffic may go to it.
+    /// Whether the backend may receive traffic.
     pub serves: bool,
 }
 
 impl Backend {
-    /// A task whose container runs; it serves unless it is paused, about to end, or its health check says otherwise.
+    /// Returns the backend for a task with a running container. The backend receives no traffic if the container is
+    /// paused, about to stop or not healthy.
     pub fn of(task: &Task) -> Option<Self> {
         let container = task.status.container.as_ref().filter(|_| task.status.state == TaskState::Running)?;
         let ending = task.desired > TaskState::Running || task.intent.stopped;
@@ -159,33 +154,26 @@ impl Backend {
     }
 }
 
-/// What turns one set of assignments into the next.
+/// The changes between two sets of assignments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AssignmentsDiff {
-    /// New or changed.
+    /// Added and changed entries.
     pub upserts: Assignments,
-    /// Gone.
     pub removed_tasks: Vec<TaskId>,
-    /// Gone.
     pub removed_networks: Vec<NetworkId>,
-    /// Gone.
     pub removed_endpoints: Vec<ServiceId>,
-    /// Gone.
     pub removed_secrets: Vec<SecretId>,
-    /// Gone.
     pub removed_configs: Vec<ConfigId>,
-    /// Gone.
     pub removed_peers: Vec<NodeId>,
-    /// Gone.
     pub removed_neighbours: Vec<NodeId>,
-    /// Another one, or none any more.
+    /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
     pub data_path_port: Option<Option<u16>>,
-    /// Others.
+    /// The new firewall rules, if they changed.
     pub firewall: Option<Firewall>,
 }
 
 impl Assignments {
-    /// What turns `self` into `next`.
+    /// Returns the diff that turns `self` into `next`.
     pub fn diff(&self, next: &Self) -> AssignmentsDiff {
         let Self { tasks, networks, endpoints, secrets, configs, peers, data_path_port, firewall, neighbours } = self;
         AssignmentsDiff {
@@ -212,7 +200,7 @@ impl Assignments {
         }
     }
 
-    /// Applies a difference.
+    /// Applies a diff in place.
     pub fn apply(&mut self, diff: AssignmentsDiff) {
         let AssignmentsDiff {
             upserts,
@@ -241,7 +229,7 @@ impl Assignments {
 }
 
 impl AssignmentsDiff {
-    /// Whether it changes nothing.
+    /// Returns whether the diff contains no changes.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -1,4 +1,4 @@
-//! Addresses that users choose for standalone containers outside of their node's parts of a network (ADR 40).
+//! Reservations of static addresses for standalone containers, outside their node's address blocks (ADR 40).
 
 use std::net::IpAddr;
 
@@ -6,49 +6,48 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NetworkId, NodeId};
 
-/// A node wants one address of a network for a container.
+/// A node's request to reserve one address of a network for a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressClaim {
-    /// Of which network.
     pub network: NetworkId,
-    /// Which address.
     pub address: IpAddr,
-    /// Who wants it.
+    /// The node that requests the address.
     pub node: NodeId,
     /// The container's name.
     pub container: String,
-    /// By this the node tells the verdict from that on an earlier claim of its own.
+    /// An id chosen by the node, so that it can distinguish the response to this claim from a response to an earlier
+    /// one.
     pub ticket: u64,
-    /// The version of the state that it came with: by this managers tell another node's answer from one to an earlier claim.
+    /// The state version at which the claim was recorded. Managers use it to distinguish another node's response to
+    /// this claim from a response to an earlier one.
     pub since: u64,
-    /// What has come of it.
     pub verdict: ClaimVerdict,
 }
 
-/// What has come of a claim.
+/// The outcome of an address claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClaimVerdict {
-    /// The node in whose part the address lies has not answered yet.
+    /// The node whose address block contains the address has not responded yet.
     Open,
-    /// The address is the claimant's for as long as it claims it.
+    /// The address is reserved for the claiming node for as long as the claim exists.
     Granted,
-    /// Who has the address, in words.
+    /// The address is in use. The string describes the current holder.
     Taken(String),
 }
 
 impl AddressClaim {
-    /// A claim as its node makes it.
+    /// Creates a pending claim.
     pub const fn new(network: NetworkId, address: IpAddr, node: NodeId, container: String, ticket: u64) -> Self {
         Self { network, address, node, container, ticket, since: 0, verdict: ClaimVerdict::Open }
     }
 
-    /// Whether nobody else may come to have the address.
+    /// Returns whether the claim is pending or granted, in which case the address must not be allocated elsewhere.
     pub const fn stands(&self) -> bool {
         !matches!(self.verdict, ClaimVerdict::Taken(_))
     }
 
-    /// Whether the address is at the claimant.
+    /// Returns whether the address is reserved for the claiming node.
     pub const fn is_granted(&self) -> bool {
         matches!(self.verdict, ClaimVerdict::Granted)
     }

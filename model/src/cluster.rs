@@ -1,4 +1,4 @@
-//! What makes several nodes one cluster: roles, availability, settings, and whom its nodes trust.
+//! Cluster membership and settings: node roles, availability, the cluster spec and the root CA.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,31 +7,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::{KeptKey, SecretData};
 
-/// What a node may do in its cluster.
+/// The role of a node in its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
-    /// It runs tasks.
+    /// The node runs tasks.
     #[default]
     Worker,
-    /// It keeps desired state too.
+    /// The node runs tasks and also stores the cluster's desired state.
     Manager,
 }
 
-/// Whether a node takes tasks.
+/// The scheduling availability of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Availability {
-    /// It does.
+    /// The node accepts new tasks.
     #[default]
     Active,
-    /// It keeps those that it has.
+    /// The node keeps its existing tasks but accepts no new ones.
     Pause,
-    /// It gives those that it has to others.
+    /// The node's tasks are rescheduled to other nodes.
     Drain,
 }
 
-/// A word that names none of the values.
+/// The error returned for a string that matches no variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]
 pub struct ParseWordError {
@@ -42,7 +42,7 @@ pub struct ParseWordError {
 macro_rules! words {
     ($name:ident, $expected:literal, $($variant:ident = $word:literal),+) => {
         impl $name {
-            /// The word for it.
+            /// Returns the name used in flags and output.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
@@ -74,38 +74,35 @@ pub(crate) use words;
 words!(NodeRole, "worker or manager", Worker = "worker", Manager = "manager");
 words!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
 
-/// What the user wants of a node.
+/// The user-configurable settings of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeSpec {
-    /// What it may do.
     pub role: NodeRole,
-    /// Whether it takes tasks.
     pub availability: Availability,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
 }
 
-/// A manager as the other managers know it.
+/// A manager's identity in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerMember {
-    /// Raft's number for it.
+    /// The manager's Raft id.
     pub raft: u64,
-    /// Where it listens, `HOST:PORT`.
+    /// The manager's listen address, as `HOST:PORT`.
     pub address: String,
 }
 
-/// What the user wants of the cluster.
+/// The user-configurable settings of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterSpec {
-    /// How many ended tasks of a slot are kept.
+    /// The number of terminated tasks to retain per slot.
     pub task_history: u32,
-    /// A node that is not heard of for so long is down.
+    /// The time without a heartbeat after which a node is considered down.
     pub heartbeat: Duration,
-    /// How long a node's certificate is valid.
+    /// The validity period of node certificates.
     pub certificate_expiry: Duration,
-    /// Services are rebalanced when a node joins or comes back.
+    /// Whether services are rebalanced when a node joins or recovers.
     pub rebalance: bool,
 }
 
@@ -120,54 +117,55 @@ impl Default for ClusterSpec {
     }
 }
 
-/// Whom the nodes of a cluster trust, and who may become one of them.
+/// The cluster's root CA and join token secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdentity {
-    /// The certificate of the cluster's CA, PEM.
+    /// The CA certificate (PEM).
     pub ca: String,
-    /// Its key, PEM; empty where it signs elsewhere.
+    /// The CA's private key (PEM). Empty for an external CA.
     pub ca_key: SecretData,
-    /// Where it signs if it is an external one: an address of a server that speaks the API of CFSSL.
+    /// The address of the external CA, a server that implements the CFSSL API. Empty for the built-in CA.
     #[serde(default)]
     pub signer: String,
-    /// The secret in the join token of workers.
+    /// The secret in the worker join token.
     pub worker_secret: SecretData,
-    /// The secret in the join token of managers.
+    /// The secret in the manager join token.
     pub manager_secret: SecretData,
-    /// The key that managers are locked with; empty: they are not.
+    /// The autolock key of the managers. Empty if autolock is disabled.
     #[serde(default)]
     pub unlock_key: SecretData,
-    /// The CA that takes over, while it is rotated.
+    /// The new CA, while a root rotation is in progress.
     #[serde(default)]
     pub next: Option<NextAuthority>,
 }
 
-/// The CA that takes over once every node has a certificate of it.
+/// A root CA rotation in progress. The new CA replaces the old one once it has issued a certificate to every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextAuthority {
-    /// Its certificate, PEM.
+    /// The new CA's certificate (PEM).
     pub ca: String,
-    /// Its key, PEM; empty where it signs elsewhere.
+    /// The new CA's private key (PEM). Empty for an external CA.
     pub ca_key: SecretData,
-    /// The same signed by the CA before, PEM: who trusts that one trusts certificates of this one by it.
+    /// The new CA's certificate, cross-signed by the old CA (PEM). It lets nodes that trust the old CA verify
+    /// certificates from the new one.
     pub cross: String,
-    /// Where it signs if it is an external one.
+    /// The address of the new CA, if it is external.
     #[serde(default)]
     pub signer: String,
 }
 
 impl ClusterIdentity {
-    /// The key that managers are locked with, if they are.
+    /// Returns the unlock key, or `None` if autolock is disabled.
     pub fn unlock_key(&self) -> Option<KeptKey> {
         self.unlock_key.reveal().try_into().ok().map(KeptKey::new)
     }
 
-    /// Whom nodes trust now, PEM.
+    /// Returns the PEM bundle of trusted CA certificates. During a rotation it contains both the old and the new CA.
     pub fn trusted(&self) -> String {
         self.next.as_ref().map_or_else(|| self.ca.clone(), |next| format!("{}{}", self.ca, next.ca))
     }
 
-    /// The secret in the join token of a role.
+    /// Returns the secret in the join token for `role`.
     pub fn secret(&self, role: NodeRole) -> &SecretData {
         match role {
             NodeRole::Worker => &self.worker_secret,

@@ -1,4 +1,4 @@
-//! What a container is made from: the part of a spec that an agent carries out.
+//! Container specs: the part of a service spec that an agent executes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,31 +11,30 @@ use crate::{
     Resources, RestartPolicy, SecretId, SecurityOptions,
 };
 
-/// How to make and run one container. `None` and empty mean "as the image says" or Docker's default.
+/// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
-    /// Image reference as the user wrote it.
+    /// The image reference as the user wrote it.
     pub image: String,
-    /// Replaces the image's entrypoint (and drops the image's command); empty list: cleared.
+    /// Overrides the image's entrypoint and discards the image's command. An empty list clears the entrypoint.
     pub entrypoint: Option<Vec<String>>,
-    /// Replaces the image's command; empty list: cleared.
+    /// Overrides the image's command. An empty list clears the command.
     pub command: Option<Vec<String>>,
-    /// Added over the image's environment.
+    /// Environment variables, merged over those of the image.
     pub env: BTreeMap<String, String>,
-    /// Variables of the image that it does not have.
+    /// Names of the image's environment variables to unset.
     pub unset_env: Vec<String>,
     /// Working directory inside the container.
     pub working_dir: Option<String>,
-    /// `USER[:GROUP]`, names or numbers.
+    /// The user to run as: `USER[:GROUP]`, by name or id.
     pub user: Option<String>,
-    /// Supplementary groups, names or numbers.
+    /// Supplementary groups, by name or id.
     pub group_add: Vec<String>,
-    /// Host name; by default the short container id.
+    /// The hostname. Defaults to the short container id.
     pub hostname: Option<String>,
     /// NIS domain name.
     pub domainname: Option<String>,
-    /// Labels of the container.
     pub labels: BTreeMap<String, String>,
     /// OCI annotations.
     pub annotations: BTreeMap<String, String>,
@@ -43,188 +42,185 @@ pub struct ContainerSpec {
     pub tty: bool,
     /// Keep standard input open.
     pub open_stdin: bool,
-    /// Signal that asks the container to end, such as `SIGTERM`; by default the image's, else SIGTERM.
+    /// The signal that stops the container, such as `SIGTERM`. Defaults to the image's stop signal, or else `SIGTERM`.
     pub stop_signal: Option<String>,
-    /// Time between that signal and SIGKILL; Docker's default is 10 s.
+    /// The time between the stop signal and `SIGKILL`. Docker's default is 10 s.
     pub stop_grace_period: Option<Duration>,
-    /// Mount the root file system read-only.
+    /// Mount the root filesystem read-only.
     pub read_only: bool,
-    /// All capabilities, devices and no confinement.
+    /// Grant all capabilities and devices, and disable confinement.
     pub privileged: bool,
-    /// Capabilities beyond Docker's default fourteen, `ALL` for every one.
+    /// Capabilities to add to Docker's 14 defaults. `ALL` adds every capability.
     pub cap_add: Vec<String>,
-    /// Capabilities taken away, `ALL` for every one.
+    /// Capabilities to drop. `ALL` drops every capability.
     pub cap_drop: Vec<String>,
-    /// System call filter, mandatory access control, privileges.
+    /// Seccomp, AppArmor, SELinux and privilege settings.
     pub security: SecurityOptions,
-    /// Volumes, binds and tmpfs.
+    /// Volume, bind and tmpfs mounts.
     pub mounts: Vec<Mount>,
-    /// Secrets as files, `/run/secrets/NAME` by default.
+    /// Secrets to mount as files, by default at `/run/secrets/NAME`.
     pub secrets: Vec<SecretFile>,
-    /// Configs as files, `/NAME` by default.
+    /// Configs to mount as files, by default at `/NAME`.
     pub configs: Vec<ConfigFile>,
-    /// Health check; `None`: the image's.
+    /// The health check. `None` uses the image's health check.
     pub healthcheck: Option<Healthcheck>,
-    /// Entries for `/etc/hosts`.
+    /// Additional entries for `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
-    /// Name servers that unknown names are forwarded to; empty: the host's.
+    /// Upstream DNS servers for external names. Empty uses the host's DNS servers.
     pub dns: Vec<IpAddr>,
-    /// Search domains.
+    /// DNS search domains.
     pub dns_search: Vec<String>,
     /// resolv.conf(5) options.
     pub dns_options: Vec<String>,
     /// Namespaced kernel parameters.
     pub sysctls: BTreeMap<String, String>,
-    /// Resource limits of the process, by name without `RLIMIT_`, lower case.
+    /// Resource limits of the process, keyed by lowercase name without the `RLIMIT_` prefix.
     pub ulimits: BTreeMap<String, Ulimit>,
-    /// Size of /dev/shm in bytes; Docker's default is 64 MiB.
+    /// The size of `/dev/shm` in bytes. Docker's default is 64 MiB.
     pub shm_size: Option<u64>,
-    /// Host devices made available.
+    /// Host devices to expose in the container.
     pub devices: Vec<Device>,
-    /// Devices that the node chooses and prepares.
+    /// Requests for GPUs and CDI devices, which the node selects and prepares.
     pub device_requests: Vec<DeviceRequest>,
     /// Limits and reservations.
     pub resources: Resources,
-    /// What may be done with which devices beyond these, such as `c 189:* rwm`.
+    /// Additional device cgroup rules, such as `c 189:* rwm`.
     pub device_cgroup_rules: Vec<String>,
-    /// Whose pid namespace.
+    /// The PID namespace mode.
     pub pid: PidMode,
-    /// Whose IPC namespace.
+    /// The IPC namespace mode.
     pub ipc: IpcMode,
-    /// Whose UTS namespace (host name).
+    /// The UTS (hostname) namespace mode.
     pub uts: NamespaceMode,
-    /// Whose user namespace; private: as the node maps users.
+    /// The user namespace mode. `Private` applies the node's user remapping.
     pub userns: NamespaceMode,
-    /// Whose cgroup namespace.
+    /// The cgroup namespace mode.
     pub cgroupns: CgroupnsMode,
-    /// The cgroup that the container's is made in; one without a leading slash is below the node's own.
+    /// The parent cgroup. A path without a leading slash is relative to the node's cgroup.
     pub cgroup_parent: Option<String>,
-    /// Name of the runtime that makes it; `None`: the node's own.
+    /// The name of the OCI runtime. `None` uses the node's default runtime.
     pub runtime: Option<String>,
     /// Adjustment of the OOM killer's score, -1000 to 1000.
     pub oom_score_adj: Option<i32>,
-    /// What happens when the process ends.
+    /// The restart policy, applied when the process exits.
     pub restart: RestartPolicy,
-    /// Where output goes.
+    /// The logging driver and its options.
     pub log: LogConfig,
-    /// Ports that it says it has, besides the image's: `PORT/PROTOCOL`.
+    /// Ports to expose in addition to those of the image, as `PORT/PROTOCOL`.
     pub exposed: Vec<String>,
-    /// Run the command below a first process that hands signals on and takes leave of orphans.
+    /// Run the command under an init process that forwards signals and reaps zombies.
     pub init: bool,
-    /// Commands that run in it once its process has begun, in this order; it counts as started when all have passed.
+    /// Hooks that run in order after the container's process starts. The container counts as started once all of them
+    /// succeed.
     pub post_start: Vec<Hook>,
-    /// Commands that run in it before its stop signal, in this order.
+    /// Hooks that run in order before the stop signal is sent.
     pub pre_stop: Vec<Hook>,
 }
 
 impl ContainerSpec {
-    /// Time between the signal that asks the container to end and SIGKILL.
+    /// Returns the time between the stop signal and `SIGKILL`.
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace_period.unwrap_or(Duration::from_secs(10))
     }
 }
 
-/// What the client that made a container did beside: with which of its streams it stayed, and where it wrote the id.
+/// The client-side options used to create a container: the attached streams and the container id file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Maker {
-    /// Fed its standard input.
+    /// Whether the client attached standard input.
     pub stdin: bool,
-    /// Showed its standard output.
+    /// Whether the client attached standard output.
     pub stdout: bool,
-    /// Showed its standard error.
+    /// Whether the client attached standard error.
     pub stderr: bool,
-    /// The file with the container's id, as the user named it; empty for none.
+    /// The `--cidfile` path as the user wrote it. Empty if not set.
     pub id_file: String,
 }
 
 impl Maker {
-    /// Whether the container's input ends when a client that feeds it goes (Docker's `StdinOnce`). Who lets go of a terminal may come
-    /// back to it.
+    /// Returns whether the container's stdin is closed when an attached client disconnects (Docker's `StdinOnce`). With
+    /// a TTY it stays open, so that the user can reattach.
     pub fn ends_input(&self, spec: &ContainerSpec) -> bool {
         self.stdin && !spec.tty
     }
 }
 
-/// A command that runs in a container beside its own at a turn of its life.
+/// A lifecycle hook: a command that runs in the container after it starts or before it stops.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hook {
     /// The command and its arguments.
     pub command: Vec<String>,
-    /// `USER[:GROUP]`; by default the container's.
+    /// The user to run as: `USER[:GROUP]`. Defaults to the container's user.
     pub user: Option<String>,
-    /// With all capabilities.
+    /// Run the hook with all capabilities.
     pub privileged: bool,
-    /// By default the container's.
+    /// The working directory. Defaults to that of the container.
     pub working_dir: Option<String>,
-    /// Added over the container's environment.
+    /// Environment variables, merged over those of the container.
     pub env: BTreeMap<String, String>,
 }
 
-/// A line of `/etc/hosts`.
+/// An entry in `/etc/hosts`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostEntry {
-    /// The name.
     pub host: String,
-    /// An address, or `host-gateway` for the node as containers reach it.
+    /// An IP address, or `host-gateway` for the address at which containers reach the node.
     pub address: HostAddress,
 }
 
-/// Where an extra host name leads.
+/// The address of an extra `/etc/hosts` entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HostAddress {
-    /// This address.
     Ip(IpAddr),
-    /// The node itself.
+    /// The address at which containers reach their node.
     HostGateway,
 }
 
-/// A resource limit of a process (getrlimit(2)); -1 is unlimited.
+/// A process resource limit (getrlimit(2)). -1 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ulimit {
-    /// In force.
+    /// The limit that the kernel enforces.
     pub soft: i64,
-    /// How far the process may raise it.
+    /// The ceiling to which the process may raise the soft limit.
     pub hard: i64,
 }
 
-/// A secret placed as a file in memory.
+/// A secret mounted as an in-memory file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretFile {
-    /// Name in the store (with the project's prefix).
+    /// The secret's name in the store, including the project prefix.
     pub secret: String,
-    /// Resolved by the manager when the service is declared.
+    /// The secret's id, which the manager resolves when the service is created or updated.
     pub id: Option<SecretId>,
-    /// The content is a template; resolved with it.
+    /// Whether the content is a template. The manager sets this when it resolves `id`.
     #[serde(default)]
     pub template: bool,
-    /// Where and how.
     pub file: FileTarget,
 }
 
-/// A config placed as a file.
+/// A config mounted as a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigFile {
-    /// Name in the store (with the project's prefix).
+    /// The config's name in the store, including the project prefix.
     pub config: String,
-    /// Resolved by the manager when the service is declared.
+    /// The config's id, which the manager resolves when the service is created or updated.
     pub id: Option<ConfigId>,
-    /// The content is a template; resolved with it.
+    /// Whether the content is a template. The manager sets this when it resolves `id`.
     #[serde(default)]
     pub template: bool,
-    /// Where and how.
     pub file: FileTarget,
 }
 
-/// Place, owner and mode of a file that Orca puts into a container.
+/// The path, owner and mode of a secret or config file in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileTarget {
     /// Absolute path in the container.
     pub path: String,
-    /// Owner: a number, or a name in the image's /etc/passwd.
+    /// The owner: a uid, or a name in the image's `/etc/passwd`.
     pub uid: String,
-    /// Group: a number, or a name in the image's /etc/group.
+    /// The group: a gid, or a name in the image's `/etc/group`.
     pub gid: String,
     /// Permission bits.
     pub mode: u32,

@@ -1,9 +1,9 @@
-//! Options of several fields in one word, as Docker's commands and files have them.
+//! Parsing of comma-separated option values, as used in Docker flags and Dockerfiles.
 
-/// One line of comma-separated values (RFC 4180): a field in quotes may have commas, and quotes that are doubled.
+/// Splits one line of comma-separated values (RFC 4180). A quoted field may contain commas and doubled quotes.
 ///
 /// # Errors
-/// A quote that is out of place or not closed.
+/// Returns an error if a quote is misplaced or unterminated.
 pub fn fields(line: &str) -> Result<Vec<String>, String> {
     let mut fields = vec![String::new()];
     let mut quoted = false;

@@ -1,4 +1,4 @@
-//! Devices of the host, by path or by a request that the node's device specifications answer.
+//! Host devices, specified by path or by a request that the node resolves from its CDI specs.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +11,32 @@ pub struct Device {
     pub source: String,
     /// Path in the container.
     pub target: String,
-    /// Some of `r`, `w`, `m` (mknod).
+    /// Cgroup permissions: any of `r` (read), `w` (write) and `m` (mknod).
     pub permissions: String,
 }
 
-/// Devices that the node chooses and prepares: `--gpus`, and CDI devices by their qualified names (`--device vendor.com/class=name`).
+/// A request for devices that the node selects and prepares: GPUs (`--gpus`) or CDI devices (`--device
+/// vendor.com/class=name`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceRequest {
-    /// Who makes them ready: `cdi`, `nvidia`; empty: whoever has the capabilities.
+    /// The device driver, such as `cdi` or `nvidia`. Empty selects any driver that has the capabilities.
     pub driver: String,
-    /// How many; -1 for all.
+    /// The number of devices. -1 requests all of them.
     pub count: i64,
-    /// Which ones.
+    /// The ids of specific devices.
     pub device_ids: Vec<String>,
-    /// What they must be able to do, such as `gpu`.
+    /// Required device capabilities, such as `gpu`.
     pub capabilities: Vec<String>,
-    /// For the driver.
+    /// Driver options.
     pub options: BTreeMap<String, String>,
 }
 
-/// The driver of CDI devices.
+/// The driver name for CDI devices.
 pub const CDI: &str = "cdi";
 
 impl DeviceRequest {
-    /// A CDI device by its qualified name, `vendor.com/class=name`; `None`: the text is no such name.
+    /// Parses a qualified CDI device name, `vendor.com/class=name`. Returns `None` if `text` has another form.
     #[must_use]
     pub fn cdi(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once('=')?;

@@ -1,4 +1,4 @@
-//! What differs between two specs of a service, in the words of Compose files. Every field has its word, or this does not compile.
+//! Compares two service specs and reports the changes by Compose key. A spec field without a key is a compile error.
 
 use crate::{Balancing, ContainerSpec, NetworkMode, Placement, ServiceMode, ServiceSpec};
 
@@ -13,24 +13,24 @@ macro_rules! differing {
     }};
 }
 
-/// A key of a service that has another value.
+/// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// As in a Compose file.
+    /// The key as written in a Compose file.
     pub key: &'static str,
-    /// Before and after, of an image and a number of replicas. Other values may be secret.
+    /// The old and new value. Set only for the image and the replica count, because other values may be secret.
     pub values: Option<(String, String)>,
 }
 
 impl Difference {
-    /// One whose values nobody is told.
+    /// Creates a diff that names the key but omits its values.
     pub fn of(key: &'static str) -> Self {
         Self { key, values: None }
     }
 }
 
 impl ServiceSpec {
-    /// What is declared otherwise in `after`, each key once.
+    /// Returns the keys that differ between `self` and `after`, without duplicates.
     pub fn differences(&self, after: &Self) -> Vec<Difference> {
         let mut words = differing!(
             ServiceSpec, self, after,
@@ -62,7 +62,7 @@ impl ServiceSpec {
     }
 }
 
-/// Labels that say how something was declared: Compose has them for itself, and they change with everything else.
+/// The prefix of Compose's bookkeeping labels. They change whenever anything else changes, so diffs ignore them.
 const OF_COMPOSE: &str = "com.docker.compose.";
 
 fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str> {
@@ -93,13 +93,13 @@ fn network(before: &NetworkMode, after: &NetworkMode) -> Option<&'static str> {
 }
 
 fn placement(before: &Placement, after: &Placement) -> Option<&'static str> {
-    // What an image runs on changes with the image.
+    // Ignore `platforms`, which is derived from the image.
     let declared = Placement { platforms: after.platforms.clone(), ..before.clone() };
     (declared != *after).then_some("deploy.placement")
 }
 
 impl ServiceMode {
-    /// How many tasks there are to be, in words.
+    /// Returns the replica count for display, or the mode name for a global service.
     pub fn size(self) -> String {
         self.slots().map_or_else(|| self.word().to_owned(), |slots| slots.to_string())
     }

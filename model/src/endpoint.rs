@@ -1,32 +1,32 @@
-//! What a container's device on a network is told besides its addresses: options of the endpoint and link-local addresses.
+//! Per-attachment settings of a container's network interface: endpoint driver options and link-local addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 const NAME: &str = "com.docker.network.endpoint.ifname";
 const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
-/// What stands for the device's name in a kernel parameter.
+/// The placeholder for the interface name in a sysctl key.
 const DEVICE: &str = "IFNAME";
 
-/// Options of an endpoint.
+/// The driver options of a network endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndpointOptions {
-    /// Name of the device in the container.
+    /// The name of the interface in the container.
     pub interface_name: Option<String>,
-    /// Kernel parameters of the device: `net.ipv4.conf.IFNAME.log_martians`.
+    /// Per-interface sysctls, such as `net.ipv4.conf.IFNAME.log_martians`.
     pub sysctls: BTreeMap<String, String>,
 }
 
 impl EndpointOptions {
-    /// Whether there is an option of this name.
+    /// Returns whether `key` is a supported endpoint option.
     pub fn has(key: &str) -> bool {
         [NAME, SYSCTLS].contains(&key)
     }
 
-    /// Reads one option more.
+    /// Parses and sets one option.
     ///
     /// # Errors
-    /// In words: an option that there is not, by its name, or a value that makes no sense.
+    /// Returns a message if the option is unsupported or its value is invalid.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         match key {
             NAME if is_device(value) => self.interface_name = Some(value.to_owned()),
@@ -45,7 +45,7 @@ impl EndpointOptions {
     }
 }
 
-/// Whether a device can have this name.
+/// Returns whether `name` is a valid network interface name.
 pub fn is_device(name: &str) -> bool {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     (1..=15).contains(&name.len())
@@ -53,10 +53,10 @@ pub fn is_device(name: &str) -> bool {
         && name.bytes().all(allowed)
 }
 
-/// Checks that a kernel parameter is one of a container's own device: `net.ipv4.conf.IFNAME.rp_filter`.
+/// Validates a per-interface sysctl such as `net.ipv4.conf.IFNAME.rp_filter`.
 ///
 /// # Errors
-/// In words.
+/// Returns a message if the key does not apply to the container's interface or the value is invalid.
 pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), String> {
     let parts: Vec<&str> = key.split('.').collect();
     let is_word = |word: &str| {
@@ -77,16 +77,16 @@ pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), String> {
     if is_value { Ok(()) } else { Err(format!("{value:?} is no value of {key}")) }
 }
 
-/// Where such a parameter is below `/proc/sys`, for a device of this name, which may have dots.
+/// Returns the path of a per-interface sysctl relative to `/proc/sys`. The interface name may contain dots.
 pub fn endpoint_sysctl_path(key: &str, device: &str) -> String {
     let parts = key.split('.').map(|part| if part == DEVICE { device } else { part });
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// Checks a further, link-local address of a container's device.
+/// Validates an additional link-local address of a container's interface.
 ///
 /// # Errors
-/// In words.
+/// Returns a message if the address is not link-local or is reserved for the default gateway.
 pub fn check_link_local(address: IpAddr) -> Result<(), String> {
     let (fits, next_hop) = match address {
         IpAddr::V4(four) => (four.is_link_local(), four.octets() == [169, 254, 1, 1]),

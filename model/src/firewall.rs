@@ -1,4 +1,4 @@
-//! Who may reach published ports.
+//! Firewall rules for published ports.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -7,44 +7,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::{IpSubnet, NodeId, Protocol};
 
-/// What becomes of a client's packets.
+/// The action that a firewall rule applies to matching packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
-    /// They are dropped.
+    /// Drop the packets.
     Deny,
-    /// They come to the port.
+    /// Let the packets reach the port.
     Allow,
 }
 
-/// The clients and ports that a rule is about. There is one rule at most for each.
+/// The traffic that a firewall rule matches. A firewall has at most one rule per match.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Clients {
-    /// Where they come from; `None`: from anywhere.
+    /// The source subnet. `None` matches any source.
     pub source: Option<IpSubnet>,
-    /// The published port that they ask for; `None`: any.
+    /// The published port. `None` matches any port.
     pub port: Option<(Protocol, u16)>,
-    /// The node that they ask at; `None`: any.
+    /// The node that receives the traffic. `None` matches any node.
     pub node: Option<NodeId>,
 }
 
-/// One rule.
+/// A firewall rule for published ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FirewallRule {
-    /// Who.
+    /// The traffic that the rule matches.
     pub clients: Clients,
-    /// What becomes of them.
+    /// The action for matching traffic.
     pub access: Access,
 }
 
-/// The rules for published ports. The rule with the longest source prefix decides; of equally long ones, one that names the port,
-/// then one that names the node. Where none fits, the port is open, unless a rule that names it allows somebody: that makes a
-/// list of who may.
+/// The firewall rules for published ports.
+///
+/// The rule with the longest source prefix wins. Ties go first to a rule that specifies the port, then to one that
+/// specifies the node. If no rule matches, the port is open, unless an allow rule specifies that port. Such a rule
+/// turns the port's rules into an allowlist.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Firewall(Vec<FirewallRule>);
 
-/// Rules that a cluster may have: each packet to a published port is held against them.
+/// The maximum number of firewall rules in a cluster. Every packet to a published port is checked against them.
 pub const FIREWALL_RULES: usize = 1_000;
 
 impl FromIterator<FirewallRule> for Firewall {
@@ -56,17 +58,16 @@ impl FromIterator<FirewallRule> for Firewall {
 }
 
 impl Firewall {
-    /// The rules, the one that decides first.
+    /// Returns the rules in order of precedence, highest first.
     pub fn rules(&self) -> &[FirewallRule] {
         &self.0
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Puts the rule for these clients in the place of the one before; `None`: there is none any more.
+    /// Adds or replaces the rule for `clients`. An `access` of `None` removes the rule.
     pub fn set(&mut self, clients: Clients, access: Option<Access>) {
         self.0.retain(|rule| rule.clients != clients);
         self.0.extend(access.map(|access| FirewallRule { clients, access }));
@@ -77,20 +78,20 @@ impl Firewall {
         self.0.sort_by_key(rank);
     }
 
-    /// What of it concerns one node.
+    /// Returns the rules that apply to `node`.
     #[must_use]
     pub fn of_node(&self, node: NodeId) -> Self {
         Self(self.0.iter().filter(|rule| rule.clients.node.is_none_or(|of| of == node)).copied().collect())
     }
 
-    /// Ports that are open only to who is allowed.
+    /// Returns the ports that have an allowlist, and so are closed to all other sources.
     pub fn listed(&self) -> impl Iterator<Item = (Protocol, u16)> {
         let allows = self.0.iter().filter(|rule| rule.access == Access::Allow);
         let ports: std::collections::BTreeSet<_> = allows.filter_map(|rule| rule.clients.port).collect();
         ports.into_iter()
     }
 
-    /// Whether a client may reach a published port; the rules are those of its node.
+    /// Returns whether `client` may reach a published port. The rules must already be filtered for the receiving node.
     pub fn admits(&self, client: IpAddr, port: (Protocol, u16)) -> bool {
         let fits = |rule: &&FirewallRule| {
             let Clients { source, port: of, node: _ } = rule.clients;
@@ -123,13 +124,13 @@ mod tests {
         assert!(admits(&firewall, "10.1.2.3", DB) && !admits(&firewall, "198.51.100.7", DB));
         assert!(!admits(&firewall, "2001:db8::1", DB), "no other family comes in by the way");
         assert!(admits(&firewall, "198.51.100.7", WEB), "other ports stay open");
-        // The longer prefix decides, in whichever order they were given.
+        // The longest prefix wins, regardless of insertion order.
         firewall.set(clients("10.1.0.0/16", Some(DB)), Some(Access::Deny));
         firewall.set(clients("10.1.2.3/32", None), Some(Access::Allow));
         assert!(!admits(&firewall, "10.1.2.4", DB) && admits(&firewall, "10.1.2.3", DB));
         firewall.set(clients("", None), Some(Access::Deny));
         assert!(!admits(&firewall, "198.51.100.7", WEB) && admits(&firewall, "10.9.9.9", DB));
-        // Of equally long ones, the one that names the port.
+        // With equal prefix lengths, the rule that specifies the port wins.
         firewall.set(clients("", Some(WEB)), Some(Access::Allow));
         assert!(admits(&firewall, "198.51.100.7", WEB));
         for rule in firewall.rules().to_vec() {

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How to find out whether a container serves. `None` means the image's value, else Docker's default.
+/// A container's health check. A `None` field uses the image's value, or else Docker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Healthcheck {
-    /// What to run; `None`: the image's test.
+    /// The command to run. `None` uses the image's test.
     pub test: Option<HealthTest>,
-    /// Between checks; 30 s.
+    /// The time between checks. Defaults to 30 s.
     pub interval: Option<Duration>,
-    /// A check that takes longer has failed; 30 s.
+    /// The time after which a running check fails. Defaults to 30 s.
     pub timeout: Option<Duration>,
-    /// So many failures in a row mean unhealthy; 3.
+    /// The number of consecutive failures that mark the container unhealthy. Defaults to 3.
     pub retries: Option<u32>,
-    /// Failures in this time after the start do not count; 0.
+    /// The period after startup during which failures are not counted. Defaults to 0.
     pub start_period: Option<Duration>,
-    /// Between checks in the start period; 5 s.
+    /// The time between checks during the start period. Defaults to 5 s.
     pub start_interval: Option<Duration>,
 }
 
@@ -26,25 +26,25 @@ pub struct Healthcheck {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthTest {
-    /// No check, not even the image's.
+    /// Disables the health check, including one defined by the image.
     Disabled,
-    /// Run this program.
+    /// Runs the command directly.
     Exec(Vec<String>),
-    /// Run this text with the image's shell.
+    /// Runs the command with the image's shell.
     Shell(String),
 }
 
-/// What health checks have found.
+/// The health status of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// There is no check.
+    /// The container has no health check.
     #[default]
     None,
-    /// No verdict yet.
+    /// The health check has no result yet.
     Starting,
-    /// The last check passed.
+    /// The last health check passed.
     Healthy,
-    /// The retries are used up.
+    /// The health check failed `retries` times in a row.
     Unhealthy,
 }

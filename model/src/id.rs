@@ -1,15 +1,15 @@
-//! Identifiers. Objects of the store have 25-character base36 ids, containers 64 hex digits, both as Docker's.
-//! Randomness is an argument, so that a core never draws it.
+//! Identifiers. As in Docker, store objects have 25-character base36 ids and containers have ids of 64 hex digits.
+//! Callers supply the random bits, which keeps this code pure.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Length of an object id in characters: 36^25 holds 128 bits.
+/// The length of an object id in characters. 25 base36 digits hold 128 bits.
 pub const OBJECT_ID_LEN: usize = 25;
 
-/// A text that is not an id of the kind asked for.
+/// The error returned for a malformed object or container id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {kind} id: {expected}")]
 pub struct ParseIdError {
@@ -19,7 +19,7 @@ pub struct ParseIdError {
 }
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-/// Twelve digits at a time fit into a machine word, which is much faster to reckon with than 128 bits are.
+/// Twelve base36 digits fit in a `u64`, whose arithmetic is much faster than that of `u128`.
 const WORD: u128 = 36u128.pow(12);
 
 fn base36(mut value: u128) -> [u8; OBJECT_ID_LEN] {
@@ -57,12 +57,12 @@ macro_rules! object_id {
         pub struct $name(u128);
 
         impl $name {
-            /// The id that these 128 random bits give.
+            /// Creates an id from 128 random bits.
             pub const fn from_random(bits: u128) -> Self {
                 Self(bits)
             }
 
-            /// The bits that it was made from.
+            /// Returns the id's 128 bits.
             pub const fn bits(self) -> u128 {
                 self.0
             }
@@ -108,37 +108,37 @@ macro_rules! object_id {
     };
 }
 
-object_id!(/// One cluster, from the first second of its first node.
+object_id!(/// The id of a cluster, assigned when its first node first starts.
     ClusterId, "a cluster");
-object_id!(/// A machine (or network namespace) that runs one daemon.
+object_id!(/// The id of a node: a machine (or network namespace) that runs one daemon.
     NodeId, "a node");
-object_id!(/// A service.
+object_id!(/// The id of a service.
     ServiceId, "a service");
-object_id!(/// One assignment of one spec to one slot.
+object_id!(/// The id of a task: the assignment of one spec to one service slot.
     TaskId, "a task");
-object_id!(/// A network.
+object_id!(/// The id of a network.
     NetworkId, "a network");
-object_id!(/// A secret.
+object_id!(/// The id of a secret.
     SecretId, "a secret");
-object_id!(/// A config.
+object_id!(/// The id of a config.
     ConfigId, "a config");
 
-/// A container: 64 hex digits; the first twelve are its short form.
+/// The id of a container: 64 hex digits, of which the first 12 are the short id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContainerId([u8; 32]);
 
 impl ContainerId {
-    /// The id that these 256 random bits give.
+    /// Creates an id from 256 random bits.
     pub const fn from_random(bits: [u8; 32]) -> Self {
         Self(bits)
     }
 
-    /// The twelve digits that tables show and that is a container's default host name.
+    /// Returns the 12-digit short id, which is shown in tables and is the container's default hostname.
     pub fn short(&self) -> String {
         self.digits().iter().take(12).map(|digit| char::from(*digit)).collect()
     }
 
-    /// Its 64 digits.
+    /// Returns the 64 hex digits as ASCII.
     pub fn digits(&self) -> [u8; 64] {
         let mut digits = [b'0'; 64];
         for (pair, byte) in digits.chunks_exact_mut(2).zip(self.0) {

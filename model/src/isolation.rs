@@ -1,65 +1,65 @@
-//! Whose namespaces a container has, and which confinement beside capabilities.
+//! Namespace modes and security options of a container.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A namespace of its own, or the host's.
+/// Whether a container gets a private namespace or shares the host's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NamespaceMode {
-    /// The container's own.
+    /// A private namespace.
     #[default]
     Private,
-    /// The host's.
+    /// The host's namespace.
     Host,
 }
 
-/// Whose pid namespace. (`docker run --pid`)
+/// The PID namespace mode (`docker run --pid`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PidMode {
-    /// The container's own.
+    /// A private namespace.
     #[default]
     Private,
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// That of another container on the node, by name or id.
+    /// The namespace of another container on the node, given by name or id.
     Container(String),
 }
 
-/// Whose IPC namespace and /dev/shm. (`docker run --ipc`)
+/// The IPC namespace mode, which also determines `/dev/shm` (`docker run --ipc`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IpcMode {
-    /// The container's own, which no other may join.
+    /// A private namespace that other containers cannot join.
     #[default]
     Private,
-    /// The container's own, without /dev/shm.
+    /// A private namespace without `/dev/shm`.
     None,
-    /// The container's own, which others may join.
+    /// A private namespace that other containers can join.
     Shareable,
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// That of another container on the node, by name or id.
+    /// The namespace of another container on the node, given by name or id.
     Container(String),
 }
 
-/// Whose cgroup namespace. (`docker run --cgroupns`)
+/// The cgroup namespace mode (`docker run --cgroupns`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CgroupnsMode {
-    /// Private on cgroup v2, the host's on v1.
+    /// A private namespace on cgroup v2, and the host's namespace on cgroup v1.
     #[default]
     Default,
-    /// The container's own.
+    /// A private namespace.
     Private,
-    /// The host's.
+    /// The host's namespace.
     Host,
 }
 
-/// What a privileged container sees and others don't.
+/// Paths that are masked in unprivileged containers.
 pub const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
@@ -74,44 +74,43 @@ pub const MASKED_PATHS: [&str; 12] = [
     "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
-/// What only a privileged container may write to.
+/// Paths that are read-only in unprivileged containers.
 pub const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Confinement beside capabilities. (`docker run --security-opt`)
+/// Security settings other than capabilities (`docker run --security-opt`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecurityOptions {
-    /// System call filter.
     pub seccomp: SeccompProfile,
-    /// Set `no_new_privs` (prctl(2), PR_SET_NO_NEW_PRIVS).
+    /// Set `no_new_privs` (`PR_SET_NO_NEW_PRIVS` in prctl(2)).
     pub no_new_privileges: bool,
-    /// AppArmor profile, loaded in the node's kernel; `unconfined` for none.
+    /// The name of an AppArmor profile loaded on the node, or `unconfined`.
     pub apparmor: Option<String>,
-    /// SELinux: `disable`, or `user:`, `role:`, `type:`, `filetype:`, `level:` and a value.
+    /// SELinux labels: `disable`, or one of `user:`, `role:`, `type:`, `filetype:` and `level:` followed by a value.
     pub labels: Vec<String>,
-    /// Neither mask nor protect paths below /proc and /sys.
+    /// Disable the masked and read-only paths under `/proc` and `/sys`.
     pub systempaths_unconfined: bool,
-    /// Let the container divide its own cgroup, as systemd and other container engines do in it. (cgroup v2)
+    /// Let the container create child cgroups, as systemd and nested container engines do (cgroup v2).
     pub writable_cgroups: bool,
 }
 
-/// Which system call filter.
+/// The seccomp profile of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompProfile {
     /// Docker's default profile.
     #[default]
     Default,
-    /// None.
+    /// No seccomp filter.
     Unconfined,
-    /// This one: JSON in Docker's format.
+    /// A custom profile, as JSON in Docker's format.
     Custom(String),
 }
 
-/// A mode that there is none of.
+/// The error returned for an unknown namespace mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownMode {
-    /// What may be said.
+    /// A description of the accepted values.
     pub expected: &'static str,
 }
 
@@ -123,7 +122,7 @@ impl fmt::Display for UnknownMode {
 
 impl std::error::Error for UnknownMode {}
 
-/// The container that `container:NAME` names.
+/// Returns `NAME` from `container:NAME`.
 fn container(text: &str) -> Option<String> {
     text.strip_prefix("container:").filter(|name| !name.is_empty()).map(str::to_owned)
 }
@@ -181,7 +180,7 @@ impl FromStr for CgroupnsMode {
     }
 }
 
-/// As Docker's inspect shows it.
+/// Formats the mode as `docker inspect` does.
 impl fmt::Display for NamespaceMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -191,7 +190,7 @@ impl fmt::Display for NamespaceMode {
     }
 }
 
-/// As Docker's inspect shows it.
+/// Formats the mode as `docker inspect` does.
 impl fmt::Display for PidMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -202,7 +201,7 @@ impl fmt::Display for PidMode {
     }
 }
 
-/// As Docker's inspect shows it.
+/// Formats the mode as `docker inspect` does.
 impl fmt::Display for IpcMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -215,7 +214,7 @@ impl fmt::Display for IpcMode {
     }
 }
 
-/// As Docker's inspect shows it.
+/// Formats the mode as `docker inspect` does.
 impl fmt::Display for CgroupnsMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -227,10 +226,10 @@ impl fmt::Display for CgroupnsMode {
 }
 
 impl SecurityOptions {
-    /// Adds one `--security-opt` in Docker's words; `read` finds the seccomp profile of a path.
+    /// Parses and applies one `--security-opt` value in Docker's syntax. `read` loads a seccomp profile from a path.
     ///
     /// # Errors
-    /// Why not: the option is unknown, its value makes no sense, or `read` says so.
+    /// Returns a message if the option is unknown, its value is invalid, or `read` fails.
     pub fn add(&mut self, option: &str, read: impl FnOnce(&str) -> Result<String, String>) -> Result<(), String> {
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "" | "true") => self.no_new_privileges = true,

@@ -1,58 +1,60 @@
-//! Join tokens: `ORCATKN-1-DIGEST-SECRET`. The digest is of the cluster's CA, so that whoever has the token knows the cluster when
-//! it answers; the secret says which role the node may take. Both are base36 of a fixed length, so that a cut-off token is known.
+//! Join tokens: `ORCATKN-1-DIGEST-SECRET`.
+//!
+//! The digest identifies the cluster's CA, so that a joining node can authenticate the cluster. The secret determines
+//! the node's role. Both are fixed-length base36, so that a truncated token is detected.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::SecretData;
 
-/// Length of a digest in bytes (SHA-256), and of a secret.
+/// The length of the CA digest (SHA-256) in bytes.
 pub const DIGEST_LEN: usize = 32;
-/// Length of a secret in bytes.
+/// The length of the token secret in bytes.
 pub const SECRET_LEN: usize = 16;
-/// 36^50 holds 256 bits, and 36^25 128.
+/// 50 base36 digits hold 256 bits, and 25 digits hold 128 bits.
 const DIGEST_DIGITS: usize = 50;
 const SECRET_DIGITS: usize = 25;
 const BEGIN: &str = "ORCATKN";
 const VERSION: &str = "1";
 
-/// What lets a node into a cluster. `Debug` hides the secret.
+/// A token that allows a node to join a cluster. `Debug` hides the secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// SHA-256 of the certificate of the cluster's CA (DER).
+    /// The SHA-256 digest of the cluster's CA certificate (DER).
     pub digest: [u8; DIGEST_LEN],
-    /// What the managers compare.
+    /// The secret that the managers verify.
     pub secret: SecretData,
 }
 
-/// A text that is no join token.
+/// The error returned for an invalid join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Something else.
+    /// The string does not have the format of a join token.
     #[error(
         "it is no join token: one begins with ORCATKN-1-, as `orca swarm join-token worker` on a manager prints it"
     )]
     Form,
-    /// Docker's.
+    /// The string is a Docker Swarm join token.
     #[error("it is a token of Docker Swarm; `orca swarm join-token worker` on a manager of the cluster prints Orca's")]
     Docker,
-    /// Of a later release.
+    /// The token was created by a newer release.
     #[error("it is of a version that this release does not know; upgrade this node first")]
     Version,
-    /// Cut off, or with something behind it.
+    /// The token is truncated or has extra characters.
     #[error("it has {found} characters instead of {expected}: it was cut off or damaged on its way; copy it whole")]
     Length {
-        /// How many there are.
+        /// The actual length in characters.
         found: usize,
-        /// How many there should be.
+        /// The expected length in characters.
         expected: usize,
     },
-    /// A character that none has.
+    /// The token contains invalid characters.
     #[error("it holds characters that no join token has: it was damaged on its way; copy it again")]
     Digits,
 }
 
-/// The digits of a big-endian number.
+/// Encodes a big-endian number as `length` base36 digits.
 pub(crate) fn base36(bytes: &[u8], length: usize) -> String {
     let mut digits = vec![0u8; length];
     for byte in bytes {
@@ -66,7 +68,7 @@ pub(crate) fn base36(bytes: &[u8], length: usize) -> String {
     digits.into_iter().map(|digit| char::from(b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(digit)])).collect()
 }
 
-/// The number of these digits, big-endian; `None` for other characters and too large a number.
+/// Decodes base36 digits into the big-endian number `bytes`. Returns `None` on an invalid character or overflow.
 pub(crate) fn from_base36(text: &str, bytes: &mut [u8]) -> Option<()> {
     for character in text.bytes() {
         let mut carry = match character {

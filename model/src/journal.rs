@@ -1,53 +1,53 @@
-//! What the managers remember of the past: who changed what, and what stacks were.
+//! The history that managers keep: audit log events and stack releases.
 
 use std::collections::BTreeMap;
 
 use crate::{NetworkSpec, ServiceSpec, Timestamp};
 
-/// Something that was changed, or has happened, in the cluster.
+/// An audit log entry that records a change or event in the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Note {
-    /// The version of the state that it made.
+    /// The state version that the change produced.
     pub version: u64,
-    /// When.
     pub at: Timestamp,
-    /// Who wanted it: `root@host1` by the daemon's socket, or the name in a certificate; empty: the managers themselves.
+    /// The user who made the change: `root@host1` over the daemon's socket, or the name in a client certificate. Empty
+    /// if the managers made it.
     pub by: String,
-    /// `service`, `node`, `secret`, `config`, `network`, `task` or `cluster`.
+    /// The object type: `service`, `node`, `secret`, `config`, `network`, `task` or `cluster`.
     pub kind: String,
-    /// `create`, `update`, `remove`; of tasks `start`, `stop`, `restart`.
+    /// The action: `create`, `update` or `remove`. For tasks: `start`, `stop` or `restart`.
     pub action: String,
     /// The object's id.
     pub id: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// What was changed: Docker's attributes (`image.old`, `image.new`), and the keys in `changed`. Nothing secret.
+    /// Details of the change: Docker's event attributes (`image.old`, `image.new`), and the changed keys under
+    /// `changed`. Never contains secrets.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// What a stack was made.
+/// One deployed revision of a stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Release {
-    /// The stack.
+    /// The stack's name.
     pub stack: String,
-    /// Counts from 1.
+    /// The release number, starting at 1.
     pub number: u64,
-    /// When.
     pub at: Timestamp,
-    /// Who made it, as in [`Note::by`].
+    /// The user who deployed the release, in the format of [`Note::by`].
     pub by: String,
-    /// The release that it is again; 0: it is a new one.
+    /// The number of the earlier release that this one restores, or 0 if it is not a rollback.
     pub again: u64,
-    /// All services of the stack, with the configs that they meant.
+    /// All services of the stack, with their config references resolved.
     pub services: Vec<ServiceSpec>,
-    /// Its networks.
     pub networks: Vec<NetworkSpec>,
-    /// Keys of services whose number of replicas is theirs who scale them.
+    /// The keys of services whose replica count is managed by scaling, not by the stack file.
     pub keep_replicas: Vec<String>,
 }
 
 impl Release {
-    /// Whether it is the same for the stack as this one. A number of replicas that is theirs who scale is no difference.
+    /// Returns whether both releases define the same stack, ignoring the replica counts of services in
+    /// `other.keep_replicas`.
     pub fn is_as(&self, other: &Self) -> bool {
         let is_same = |(one, two): (&ServiceSpec, &ServiceSpec)| {
             let is_scaled =

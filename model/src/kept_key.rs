@@ -1,49 +1,49 @@
-//! Keys that people keep outside of the cluster, to unlock managers or to open a backup: `ORCAKEY-1-DIGITS`.
+//! Keys that users store outside the cluster to unlock managers or decrypt a backup: `ORCAKEY-1-DIGITS`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::join::{base36, from_base36};
 
-/// Length of such a key in bytes.
+/// The length of an unlock or backup key in bytes.
 pub const KEPT_KEY_LEN: usize = 32;
-/// 36^50 holds 256 bits.
+/// 50 base36 digits hold 256 bits.
 const DIGITS: usize = 50;
 const BEGIN: &str = "ORCAKEY-1-";
 
-/// A key that its owner keeps. `Debug` hides it, `Display` is for its owner.
+/// A key that unlocks managers or decrypts a backup. `Debug` hides the key and `Display` reveals it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeptKey([u8; KEPT_KEY_LEN]);
 
-/// A text that is no such key.
+/// The error returned for an invalid unlock or backup key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeptKeyError {
-    /// Something else.
+    /// The string does not have the format of a key.
     #[error("it is no key: one begins with ORCAKEY-1-, as `orca swarm unlock-key` and `orca swarm backup` print it")]
     Form,
-    /// Docker's.
+    /// The string is a Docker Swarm unlock key.
     #[error("it is a key of Docker Swarm; `orca swarm unlock-key` on a manager that is not locked prints Orca's")]
     Docker,
-    /// Cut off, or with something behind it.
+    /// The key is truncated or has extra characters.
     #[error("it has {found} characters instead of {expected}: it was cut off or damaged on its way; copy it whole")]
     Length {
-        /// How many there are.
+        /// The actual length in characters.
         found: usize,
-        /// How many there should be.
+        /// The expected length in characters.
         expected: usize,
     },
-    /// Characters that none has, or too large a number.
+    /// The key contains invalid characters or overflows 256 bits.
     #[error("it is damaged: no key has these characters; copy it again")]
     Digits,
 }
 
 impl KeptKey {
-    /// The key of these bytes, which must be random.
+    /// Creates a key from `bytes`, which must be random.
     pub const fn new(bytes: [u8; KEPT_KEY_LEN]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes, for the one place that encrypts with them.
+    /// Returns the raw key. Use it only for encryption.
     pub const fn reveal(&self) -> &[u8; KEPT_KEY_LEN] {
         &self.0
     }
@@ -63,7 +63,7 @@ impl fmt::Display for KeptKey {
 
 impl Drop for KeptKey {
     fn drop(&mut self) {
-        // Best effort, as for the content of secrets.
+        // Best-effort zeroing, as for `SecretData`.
         self.0.fill(0);
         std::hint::black_box(&self.0);
     }

@@ -1,13 +1,12 @@
-//! The nouns of Orca: ids, specs, objects, states and what is valid. Pure: no I/O, no clock, no randomness.
+//! Orca's data model: ids, specs, objects, states and validation rules. Pure: no I/O, no clock, no randomness.
 //!
-//! - what users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
-//! - what the store holds: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
-//! - what a manager sends to an agent: [`Assignments`]; what comes back: [`TaskStatus`]
-//! - what an agent writes for a shim: [`shim`]
-//! - how a user name becomes ids: [`user`]
+//! - specs that users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
+//! - objects in the store: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
+//! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
+//! - [`shim`]: the protocol between the agent and a shim
+//! - [`user`]: resolution of user and group names to ids
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-#![warn(missing_docs)]
 
 mod address;
 mod assignment;

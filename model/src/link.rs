@@ -1,4 +1,4 @@
-//! Drivers of networks and their options: how containers are linked.
+//! Network drivers (bridge, macvlan, ipvlan) and their options.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::is_device;
 
-/// The option of driver `bridge` that says whether containers are routed (`l3`, as ever) or on a bridge device (`l2`).
+/// The `bridge` driver option that selects routed containers (`l3`, the default) or a Linux bridge (`l2`).
 const LINK: &str = "orca.link";
 const MTU: &str = "com.docker.network.driver.mtu";
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
@@ -20,37 +20,35 @@ const IPVLAN_FLAG: &str = "ipvlan_flag";
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const ENCRYPTED: &str = "encrypted";
 
-/// How containers of a network are linked.
+/// The mechanism that connects containers to a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Link {
-    /// Each by a veth pair of its own; the host routes.
+    /// Each container has a veth pair, and the host routes between them.
     #[default]
     Routed,
-    /// All by ports of one bridge device, on which broadcast and multicast are heard.
+    /// All containers are attached to one Linux bridge, so broadcast and multicast work.
     Bridge {
-        /// A further name of the device, which has one of Orca's.
+        /// An alias for the bridge interface. Orca generates the interface's actual name.
         name: Option<String>,
     },
-    /// By devices of their own on a device of the host, in the network that this one is in.
+    /// Each container has a macvlan interface on a host interface, and is part of that interface's network.
     Macvlan {
-        /// The device; `DEVICE.ID` is made where it is not there, for that VLAN of the device.
+        /// The host interface. A missing `NAME.ID` is created as a VLAN subinterface of `NAME`.
         parent: String,
-        /// Who reaches whom.
         mode: MacvlanMode,
     },
-    /// The same with devices that have the link address of the host's.
+    /// Like `Macvlan`, but the containers share the MAC address of the host interface.
     Ipvlan {
-        /// The device, as above.
+        /// The host interface, as for `Macvlan`.
         parent: String,
-        /// What is looked at on the way out and in.
         mode: IpvlanMode,
-        /// Who reaches whom.
         flag: IpvlanFlag,
     },
 }
 
 impl Link {
-    /// The device of the host that containers' own lie on; their packets do not come to the host.
+    /// Returns the parent interface of a macvlan or ipvlan network. Container traffic on such a network bypasses the
+    /// host.
     pub fn parent(&self) -> Option<&str> {
         match self {
             Self::Routed | Self::Bridge { .. } => None,
@@ -58,16 +56,15 @@ impl Link {
         }
     }
 
-    /// Whether containers ask nobody on the link for the way: ipvlan routes for them.
+    /// Returns whether ipvlan routes the traffic (L3 modes), so that containers need no gateway on the link.
     pub const fn is_routed_by_device(&self) -> bool {
         matches!(self, Self::Ipvlan { mode: IpvlanMode::L3 | IpvlanMode::L3s, .. })
     }
 }
 
-/// On which layer ipvlan devices of one parent are told apart (`linux/if_link.h`).
+/// The layer at which ipvlan demultiplexes traffic for the interfaces of one parent (`linux/if_link.h`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs)]
 pub enum IpvlanMode {
     #[default]
     L2,
@@ -75,10 +72,9 @@ pub enum IpvlanMode {
     L3s,
 }
 
-/// What ipvlan devices of one parent see of each other.
+/// The isolation between the ipvlan interfaces of one parent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs)]
 pub enum IpvlanFlag {
     #[default]
     Bridge,
@@ -86,10 +82,9 @@ pub enum IpvlanFlag {
     Vepa,
 }
 
-/// What macvlan devices of one parent see of each other (`linux/if_link.h`).
+/// The isolation between the macvlan interfaces of one parent (`linux/if_link.h`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs)]
 pub enum MacvlanMode {
     Private,
     Vepa,
@@ -98,38 +93,35 @@ pub enum MacvlanMode {
     Passthru,
 }
 
-/// What the options of a network say.
+/// The parsed driver options of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LinkOptions {
-    /// How containers are linked.
     pub link: Link,
-    /// The largest packet in bytes.
+    /// The MTU in bytes.
     pub mtu: Option<u32>,
-    /// Its containers may not talk to each other, but at published ports.
+    /// Whether inter-container communication is disabled, except through published ports.
     pub apart: bool,
-    /// What leaves for the outside keeps its source address.
+    /// Whether outbound traffic keeps its source address instead of being masqueraded.
     pub own_source: bool,
-    /// Where ports are published that name no address.
+    /// The default host address for published ports.
     pub host_binding: Option<IpAddr>,
 }
 
-/// An option that is not carried out.
+/// The error returned for an unsupported or invalid network driver option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("option {key}={value} is not supported: {reason}")]
 pub struct LinkOptionError {
-    /// Which.
     pub key: String,
-    /// Its value.
     pub value: String,
-    /// Why not, or what is expected.
+    /// The reason for the rejection, or the expected value.
     pub reason: &'static str,
 }
 
 impl LinkOptions {
-    /// Reads the options of a driver.
+    /// Parses the options of a network driver.
     ///
     /// # Errors
-    /// Values that make no sense and options that would change nothing, by name.
+    /// Returns an error that names the first option that is invalid or would have no effect.
     pub fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, LinkOptionError> {
         let mut parsed = Self::default();
         if driver == "macvlan" {
@@ -210,9 +202,9 @@ impl LinkOptions {
                 ("l2" | "l3", _) => {}
                 _ => return Err("expected l2 or l3"),
             },
-            // Only a network with such a device can have a name for it.
+            // A bridge name implies a Linux bridge (`l2`).
             BRIDGE_NAME if is_device(value) => self.link = Link::Bridge { name: Some(value.to_owned()) },
-            // What goes from node to node always is. In Docker, too, the name alone says so, whatever the value.
+            // Traffic between nodes is always encrypted. Docker also ignores the value of this option.
             ENCRYPTED => {}
             BRIDGE_NAME => return Err("expected the name of a device: 1 to 15 letters, digits, '-', '_' or '.'"),
             _ => return Err("no option of this name changes anything here"),

@@ -1,4 +1,4 @@
-//! Logging drivers and what their options mean.
+//! Logging drivers and their options.
 
 use std::collections::BTreeMap;
 
@@ -9,71 +9,58 @@ mod syslog;
 
 pub use syslog::{SyslogAddress, SyslogFormat, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
 
-/// Docker's defaults of the `local` driver, and of the copy that is kept beside a remote log.
+/// Docker's defaults for the `local` driver, also used for the local cache of a remote driver.
 const LOCAL: FileOptions = FileOptions { max_size: 20 << 20, max_files: 5, compress: true };
-/// Docker's `max-buffer-size`.
+/// Docker's default `max-buffer-size`, in bytes.
 const BUFFER: u64 = 1 << 20;
 
-/// Where the output of a container goes.
+/// The logging configuration of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogConfig {
-    /// Which driver.
     pub driver: LogDriver,
-    /// The driver's options; [`LogOptions`] says what they mean.
+    /// The driver's options. [`LogOptions`] is their parsed form.
     pub options: BTreeMap<String, String>,
 }
 
-/// The log drivers that Orca has.
+/// A supported logging driver.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogDriver {
-    /// What the node is set to.
+    /// The node's default driver.
     #[default]
     Default,
-    /// Rotated JSON lines on the node.
+    /// JSON lines in rotated files on the node.
     JsonFile,
-    /// Docker's `local`; here the same file with its defaults (20 MB, 5 files, compressed).
+    /// Docker's `local` driver, implemented as `json-file` with other defaults (20 MB, 5 files, compressed).
     Local,
-    /// systemd's journal, and a local copy for `logs`.
+    /// The systemd journal, with a local cache for `orca logs`.
     Journald,
-    /// A syslog server, and a local copy for `logs`.
+    /// A syslog server, with a local cache for `orca logs`.
     Syslog,
-    /// Nothing is kept.
+    /// Logs are discarded.
     None,
 }
 
-/// What is wrong with a logging configuration.
+/// The error returned for an invalid logging configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LogError {
-    /// There is no such driver.
+    /// The driver is not supported.
     #[error("logging driver {0:?} is not supported: use json-file, local, journald, syslog or none")]
     Driver(String),
-    /// The driver has no such option.
+    /// The driver does not support the option.
     #[error("logging option {option:?} is not one of {driver}'s")]
-    Option {
-        /// Which driver.
-        driver: &'static str,
-        /// Which option.
-        option: String,
-    },
-    /// The option cannot have this value.
+    Option { driver: &'static str, option: String },
+    /// The option's value is invalid.
     #[error("logging option {option}={value}: {reason}")]
-    Value {
-        /// Which option.
-        option: String,
-        /// Its value.
-        value: String,
-        /// Why not.
-        reason: String,
-    },
+    Value { option: String, value: String, reason: String },
 }
 
 impl LogDriver {
-    /// The driver of this name.
+    /// Parses a driver name.
     ///
     /// # Errors
-    /// [`LogError::Driver`], by name.
+    /// Returns [`LogError::Driver`] if the driver is not supported.
     pub fn parse(name: &str) -> Result<Self, LogError> {
         Ok(match name {
             "json-file" => Self::JsonFile,
@@ -85,7 +72,7 @@ impl LogDriver {
         })
     }
 
-    /// Its name.
+    /// Returns the driver's name, as used by `--log-driver`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -97,7 +84,7 @@ impl LogDriver {
         }
     }
 
-    /// Whether it sends lines away, and keeps a copy only for `logs`.
+    /// Returns whether the driver sends logs to an external service and keeps only a local cache for `orca logs`.
     pub const fn is_remote(self) -> bool {
         matches!(self, Self::Journald | Self::Syslog)
     }
@@ -120,7 +107,7 @@ impl LogDriver {
 }
 
 impl LogConfig {
-    /// What the node's own setting adds: its driver where none is named, and its options where the driver is the same.
+    /// Applies the node's defaults: its driver if none is set, and its options if the drivers are the same.
     #[must_use]
     pub fn over(mut self, node: &Self) -> Self {
         if self.driver == LogDriver::Default {
@@ -134,53 +121,54 @@ impl LogConfig {
         self
     }
 
-    /// Whether every option is one of the driver's and has a value that it can have; what options mean together is only
-    /// known with the node's setting: [`LogOptions::parse`].
+    /// Validates each option individually. Combinations depend on the node's defaults, and [`LogOptions::parse`] checks
+    /// them.
     ///
     /// # Errors
-    /// The first option that is not.
+    /// Returns an error for the first unknown option or invalid value.
     pub fn check(&self) -> Result<(), LogError> {
         LogOptions::read(self).map(|_| ())
     }
 }
 
-/// Files that are kept.
+/// The rotation settings of log files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileOptions {
-    /// Bytes after which a file is rotated; 0 never rotates.
+    /// The size in bytes at which a file is rotated. 0 disables rotation.
     pub max_size: u64,
-    /// Files kept, the current one included.
+    /// The number of files to keep, including the current one.
     pub max_files: u32,
-    /// Whether full ones are compressed.
+    /// Whether rotated files are compressed.
     pub compress: bool,
 }
 
-/// A driver's options, read.
+/// The parsed options of a logging driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOptions {
-    /// The files on the node; `None` keeps none.
+    /// The settings of the log files on the node. `None` if no files are written.
     pub file: Option<FileOptions>,
-    /// Bytes that may wait before lines are dropped (`mode=non-blocking`); `None`: the container waits for a while.
+    /// The buffer size in bytes for `mode=non-blocking`, beyond which lines are dropped. With `None`, the container
+    /// blocks for a limited time instead.
     pub buffer: Option<u64>,
-    /// Template of the tag.
+    /// The template for the log tag.
     pub tag: Option<String>,
-    /// Labels that are added to each line.
+    /// The names of the labels to add to each line.
     pub labels: Vec<String>,
-    /// So are those whose names match.
+    /// A regular expression that selects additional labels by name.
     pub labels_regex: Option<String>,
-    /// Variables that are added to each line.
+    /// The names of the environment variables to add to each line.
     pub env: Vec<String>,
-    /// So are those whose names match.
+    /// A regular expression that selects additional environment variables by name.
     pub env_regex: Option<String>,
-    /// Where a syslog server is.
+    /// The options of the `syslog` driver.
     pub syslog: SyslogOptions,
 }
 
 impl LogOptions {
-    /// Reads the options of a driver.
+    /// Parses and validates the options of a logging driver.
     ///
     /// # Errors
-    /// The first that is unknown or cannot be.
+    /// Returns an error for the first option that is unknown, invalid or in conflict with another.
     pub fn parse(config: &LogConfig) -> Result<Self, LogError> {
         let options = Self::read(config)?;
         let set = |option: &str| config.options.get(option).map(|value| (option.to_owned(), value.clone()));
@@ -277,7 +265,7 @@ fn names(list: &str) -> Vec<String> {
     list.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
 }
 
-/// As Go reads them.
+/// Parses a boolean as Go's `strconv.ParseBool` does.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -286,7 +274,8 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Docker's sizes: a number, and k, m or g for powers of 1,024. -1 is no limit.
+/// Parses a Docker size: a number with an optional `k`, `m`, `g` or `t` suffix for powers of 1,024. `-1` (unlimited)
+/// returns 0.
 fn size(text: &str) -> Option<u64> {
     if text == "-1" {
         return Some(0);

@@ -1,4 +1,4 @@
-//! What nodes know of each other's ends of the encrypted network between them.
+//! Keys and endpoints of the WireGuard mesh between nodes.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -6,26 +6,25 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The port of a cluster's mesh where nothing else was chosen: beside Swarm's 2377. Docker's 4789 is a VXLAN port, which some
-/// virtual machines' hosts and network cards take for themselves.
+/// The default UDP port of the mesh, next to Swarm's 2377. Docker's 4789 is avoided because it is the VXLAN port, which
+/// some hypervisors and NICs intercept.
 pub const MESH_PORT: u16 = 2378;
 
-/// A node's public key in the mesh (X25519), as text in hexadecimal. It is another one after each start of what holds it.
+/// A node's WireGuard public key (X25519), formatted as hexadecimal. It changes whenever the process that holds it
+/// starts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MeshKey([u8; 32]);
 
-/// A text that is no public key.
+/// The error returned for an invalid WireGuard public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a key of the mesh: expected 64 hexadecimal digits")]
 pub struct ParseMeshKeyError(String);
 
 impl MeshKey {
-    /// From its bytes.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -73,25 +72,25 @@ impl<'de> Deserialize<'de> for MeshKey {
     }
 }
 
-/// A node's end of the mesh, as it says itself.
+/// A node's WireGuard endpoint, as reported by the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshEnd {
-    /// Who it is there.
+    /// The node's public key.
     pub key: MeshKey,
-    /// Where it is reached.
+    /// The address at which other nodes reach this node.
     pub address: IpAddr,
-    /// Where it listens, UDP.
+    /// The UDP listen port.
     pub port: u16,
-    /// Where it answers other nodes that lack images, TCP.
+    /// The TCP address at which the node serves images to other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub images: Option<SocketAddr>,
-    /// Bytes of the largest packet that it takes from other nodes; `None`: it does not say.
+    /// The size in bytes of the largest packet that the node accepts from other nodes. `None` if not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
 }
 
 impl MeshEnd {
-    /// Address and port.
+    /// Returns the UDP socket address of the endpoint.
     pub fn endpoint(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.port)
     }

@@ -1,58 +1,55 @@
-//! What a node counts, as Prometheus reads it.
-//! (<https://prometheus.io/docs/instrumenting/exposition_formats/>, text format 0.0.4)
+//! Metrics in the Prometheus text format, version 0.0.4
+//! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 
 use std::fmt::Write;
 
-/// How a number is to be read.
+/// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricKind {
-    /// Only goes up, until its process begins anew.
+    /// A value that only increases, until the process restarts.
     Counter,
-    /// Goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
 }
 
-/// One number, and what it is of.
+/// One value of a metric, with its labels.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MetricSample {
-    /// Names and values that tell it from the others of its name.
+    /// The label names and values that identify the sample within its metric.
     pub labels: Vec<(&'static str, String)>,
-    /// The number, in the unit that the metric's name ends with.
+    /// The value, in the unit given by the suffix of the metric's name.
     pub value: f64,
 }
 
-/// All numbers of one name.
+/// A metric family: all samples that share a name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Metric {
-    /// Its name.
     pub name: &'static str,
-    /// What it means.
+    /// The description for the `# HELP` line.
     pub help: &'static str,
-    /// How it is to be read.
     pub kind: MetricKind,
-    /// Its numbers.
     pub samples: Vec<MetricSample>,
 }
 
 impl Metric {
-    /// A metric that only goes up, without a number yet.
+    /// Creates a counter without samples.
     pub fn counter(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricKind::Counter, samples: Vec::new() }
     }
 
-    /// A metric that goes up and down, without a number yet.
+    /// Creates a gauge without samples.
     pub fn gauge(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricKind::Gauge, samples: Vec::new() }
     }
 
-    /// The same with its only number.
+    /// Adds a single unlabeled sample.
     #[must_use]
     pub fn of(mut self, value: impl Measure) -> Self {
         self.add(Vec::new(), value);
         self
     }
 
-    /// The same with a number for each of several.
+    /// Adds one sample per item, using the item's string as the value of `label`.
     #[must_use]
     pub fn of_each<V: Measure>(mut self, label: &'static str, each: impl IntoIterator<Item = (String, V)>) -> Self {
         for (value, number) in each {
@@ -61,15 +58,15 @@ impl Metric {
         self
     }
 
-    /// Adds a number.
+    /// Adds a sample.
     pub fn add(&mut self, labels: Vec<(&'static str, String)>, value: impl Measure) {
         self.samples.push(MetricSample { labels, value: value.measure() });
     }
 }
 
-/// What is a metric's number. Whole numbers above 2^53 lose their last digits, as they do in Prometheus.
+/// A number that can be used as a metric value. Integers above 2^53 lose precision, as they do in Prometheus.
 pub trait Measure {
-    /// As Prometheus has it.
+    /// Converts the value to the `f64` that Prometheus uses.
     fn measure(self) -> f64;
 }
 
@@ -110,7 +107,7 @@ impl Measure for usize {
     }
 }
 
-/// Metrics as text. One without a number is left out.
+/// Renders metrics in the Prometheus text format. Metrics without samples are omitted.
 pub fn exposition(metrics: &[Metric]) -> String {
     let mut text = String::new();
     for metric in metrics.iter().filter(|metric| !metric.samples.is_empty()) {
@@ -118,7 +115,7 @@ pub fn exposition(metrics: &[Metric]) -> String {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
         };
-        // Writing into a string can't fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {} {}\n# TYPE {} {kind}", metric.name, metric.help, metric.name);
         for sample in &metric.samples {
             text.push_str(metric.name);

@@ -1,98 +1,97 @@
-//! Volumes, binds and tmpfs.
+//! Volume, bind, tmpfs and image mounts.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// One mount of a container.
+/// A mount in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     /// Absolute path in the container.
     pub target: String,
-    /// Read-only.
     pub read_only: bool,
-    /// What is mounted.
     pub source: MountSource,
 }
 
-/// What a mount shows.
+/// The type and source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MountSource {
-    /// A named volume, or an anonymous one that lives as long as its container.
+    /// A named volume, or an anonymous volume that lives as long as its container.
     Volume {
-        /// Name on the node; `None`: anonymous.
+        /// The volume's name on the node. `None` for an anonymous volume.
         name: Option<String>,
-        /// Do not fill a new volume from the image.
+        /// Do not populate a new volume with data from the image.
         no_copy: bool,
-        /// Only this directory of the volume.
+        /// A subdirectory to mount instead of the volume's root.
         subpath: Option<String>,
-        /// What to create when the volume does not exist yet.
+        /// The spec used to create the volume if it does not exist.
         spec: VolumeSpec,
     },
-    /// A path of the host.
+    /// A bind mount of a host path.
     Bind {
         /// Absolute path on the node.
         path: String,
-        /// Make a directory when nothing is there (short Compose syntax, `-v`).
+        /// Create a directory if the path does not exist (`-v` and the short Compose syntax).
         create: bool,
         /// Mount propagation (mount_namespaces(7)).
         propagation: Propagation,
-        /// What becomes of mounts below it.
+        /// The handling of submounts.
         #[serde(default)]
         recursive: Recursive,
-        /// SELinux label that the path is to have (`:z`, `:Z`).
+        /// The SELinux relabeling to apply to the path (`:z`, `:Z`).
         #[serde(default)]
         relabel: Option<Relabel>,
     },
-    /// A file system in memory.
+    /// An in-memory filesystem.
     Tmpfs {
-        /// Limit in bytes; `None`: the kernel's half of memory.
+        /// The size limit in bytes. `None` uses the kernel's default, half of the memory.
         size: Option<u64>,
-        /// Permission bits of its root; Docker's default is 1777.
+        /// The permission bits of the root directory. Docker's default is 1777.
         mode: Option<u32>,
-        /// Further options as mount(8) takes them, of those that [`is_tmpfs_option`] knows; `exec`, `suid` and `dev` lift what
-        /// is set otherwise.
+        /// Additional mount(8) options that [`is_tmpfs_option`] accepts. `exec`, `suid` and `dev` override the defaults
+        /// `noexec`, `nosuid` and `nodev`.
         #[serde(default)]
         options: Vec<String>,
     },
-    /// The files of an image, read-only.
+    /// A read-only mount of an image's filesystem.
     Image {
         /// Image reference as the user wrote it.
         image: String,
-        /// What it meant when the container was made; resolved by the agent.
+        /// The image id, which the agent resolves when it creates the container.
         id: Option<String>,
-        /// Only this directory of the image.
+        /// A subdirectory to mount instead of the image's root.
         subpath: Option<String>,
     },
-    /// Everything that another container mounts, at the same places; the target is empty. The agent puts those mounts in its
-    /// place when the container is made.
+    /// All mounts of another container, at the same paths (`--volumes-from`). The target is empty. The agent expands
+    /// this entry when it creates the container.
     VolumesOf {
-        /// Name or id of a container; `service:KEY` for one of that service of the same project.
+        /// A container name or id, or `service:KEY` for a container of that service in the same project.
         container: String,
     },
 }
 
-/// What becomes of mounts below a bind.
+/// The handling of submounts of a bind mount (`bind-recursive`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Recursive {
-    /// They are seen; if the bind is read-only so are they, where the kernel can do that (Linux 5.12).
+    /// Submounts are included. If the bind mount is read-only, they are too, provided that the kernel supports it
+    /// (Linux 5.12).
     #[default]
     Enabled,
-    /// They are not seen.
+    /// Submounts are not included.
     Disabled,
-    /// They are seen, and stay writable under a read-only bind.
+    /// Submounts are included, and stay writable under a read-only bind mount.
     Writable,
-    /// They are seen and read-only, or the container does not start.
+    /// Submounts are included and read-only. The container fails to start if that is not possible.
     Readonly,
 }
 
 impl Recursive {
-    /// The word for it in Docker's and Compose's options.
+    /// Parses the value of Docker's `bind-recursive` or Compose's `recursive` option.
     ///
     /// # Errors
-    /// What is expected.
+    /// Returns a message that lists the accepted values.
     pub fn parse(word: &str) -> Result<Self, String> {
         match word {
             "enabled" => Ok(Self::Enabled),
@@ -104,18 +103,18 @@ impl Recursive {
     }
 }
 
-/// Which SELinux label a bind's path is given.
+/// The SELinux label to apply to the source of a bind mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Relabel {
-    /// One that all containers share (`z`).
+    /// A label shared by all containers (`z`).
     Shared,
-    /// The container's own (`Z`).
+    /// A label private to the container (`Z`).
     Private,
 }
 
 impl Relabel {
-    /// Docker's letter for it.
+    /// Returns Docker's mount option, `z` or `Z`.
     pub fn letter(self) -> &'static str {
         match self {
             Self::Shared => "z",
@@ -124,7 +123,7 @@ impl Relabel {
     }
 }
 
-/// Whether a tmpfs takes this option, besides `size` and `mode`.
+/// Returns whether `option` is a supported tmpfs mount option other than `size` and `mode`.
 pub fn is_tmpfs_option(option: &str) -> bool {
     const WORDS: [&str; 18] = [
         "ro",
@@ -160,10 +159,9 @@ pub fn is_tmpfs_option(option: &str) -> bool {
     }
 }
 
-/// How mounts made below a bind on one side show on the other.
+/// The propagation mode of a bind mount, which controls whether new submounts are shared between host and container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs)] // mount_namespaces(7) names them
 pub enum Propagation {
     #[default]
     Rprivate,
@@ -177,7 +175,7 @@ pub enum Propagation {
 impl Propagation {
     const ALL: [Self; 6] = [Self::Rprivate, Self::Private, Self::Rshared, Self::Shared, Self::Rslave, Self::Slave];
 
-    /// The word for it in mount options.
+    /// Returns the name used in mount options.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -190,21 +188,20 @@ impl Propagation {
         }
     }
 
-    /// The one that a word means.
+    /// Parses a propagation mode by name.
     #[must_use]
     pub fn of_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|propagation| propagation.word() == word)
     }
 }
 
-/// How to make a volume: the `local` driver.
+/// The configuration of a volume that uses the `local` driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeSpec {
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// `type`, `o` and `device` of the local driver.
+    /// The options of the `local` driver: `type`, `o` and `device`.
     pub driver_opts: BTreeMap<String, String>,
-    /// It must exist already.
+    /// Whether the volume must already exist.
     pub external: bool,
 }

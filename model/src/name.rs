@@ -1,6 +1,6 @@
-//! Which names are allowed.
+//! Validation of object and project names.
 
-/// A name that Orca does not take.
+/// The error returned for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{name:?} is not a valid {kind} name: use {allowed}")]
 pub struct NameError {
@@ -9,10 +9,11 @@ pub struct NameError {
     allowed: &'static str,
 }
 
-/// Longest name of anything, in bytes: a DNS label (RFC 1035, 2.3.4).
+/// The maximum length of a DNS label in bytes (RFC 1035, 2.3.4), which also limits names.
 pub const LABEL_MAX: usize = 63;
 
-/// Docker's rule for containers and volumes: `[a-zA-Z0-9][a-zA-Z0-9_.-]+`, at most 255 bytes; a network's name may be one letter.
+/// Validates a name by Docker's rule for containers and volumes: `[a-zA-Z0-9][a-zA-Z0-9_.-]+`, at most 255 bytes. A
+/// network name may be a single character.
 pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError> {
     let (least, allowed) = match kind {
         "network" => (1, "a letter or digit, then any of a-z A-Z 0-9 _ . -"),
@@ -25,7 +26,7 @@ pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError
     if ok { Ok(()) } else { Err(NameError { kind, name: shorten(name), allowed }) }
 }
 
-/// Compose's rule for projects: `[a-z0-9][a-z0-9_-]*`.
+/// Validates a project name by Compose's rule: `[a-z0-9][a-z0-9_-]*`.
 pub fn check_project_name(name: &str) -> Result<(), NameError> {
     let allowed = "lower-case letters, digits, _ and -, beginning with a letter or digit";
     let lower = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();

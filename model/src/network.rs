@@ -7,89 +7,89 @@ use serde::{Deserialize, Serialize};
 
 use crate::{IpSubnet, MacAddress, NetworkId, Timestamp};
 
-/// A network as the user asks for it.
+/// The user-specified configuration of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {
-    /// Unique in the cluster: `PROJECT_KEY`, or what `name:` says.
+    /// The name, unique in the cluster: `PROJECT_KEY`, or the value of `name:`.
     pub name: String,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// The stack it belongs to.
+    /// The stack that the network belongs to.
     pub stack: Option<String>,
-    /// No way out.
+    /// Whether external access is disabled.
     pub internal: bool,
-    /// Standalone containers may join.
+    /// Whether standalone containers may attach to the network.
     pub attachable: bool,
-    /// Subnets asked for, one a family; those that are missing are allocated.
+    /// The requested subnets, at most one per address family. Missing subnets are allocated automatically.
     pub subnets: Vec<IpSubnet>,
-    /// What carries it: `bridge`, which may be left out, and `overlay` are routed; `macvlan` and `ipvlan` lie on a device of the node.
+    /// The network driver. `bridge` (the default) and `overlay` networks are routed. `macvlan` and `ipvlan` networks
+    /// use an interface of the node.
     pub driver: String,
-    /// Options of the driver.
+    /// Driver options.
     pub options: BTreeMap<String, String>,
-    /// How its addresses are given out.
     pub ipam: Ipam,
 }
 
-/// How a network's addresses are given out.
+/// The IP address management (IPAM) settings of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ipam {
-    /// Without IPv4.
+    /// Disable IPv4.
     pub no_ipv4: bool,
-    /// With IPv6.
+    /// Enable IPv6.
     pub ipv6: bool,
-    /// Parts of the subnets that addresses are given out from, one a subnet.
+    /// The ranges from which addresses are allocated, at most one per subnet.
     pub ranges: Vec<IpSubnet>,
-    /// The node's address in each subnet; where none is given, one is chosen.
+    /// The gateway (the node's address) in each subnet. A missing gateway is chosen automatically.
     pub gateways: Vec<IpAddr>,
-    /// Addresses that belong to something else, by its name.
+    /// Addresses reserved for other hosts, keyed by name (`--aux-address`).
     pub auxiliary: BTreeMap<String, IpAddr>,
 }
 
 impl Ipam {
-    /// Addresses that no container and no service is given.
+    /// Returns the addresses that must not be allocated to containers or services.
     pub fn reserved(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.gateways.iter().chain(self.auxiliary.values()).copied()
     }
 
-    /// The part of a subnet that addresses are given out from.
+    /// Returns the range of `subnet` from which addresses are allocated.
     pub fn range_of(&self, subnet: IpSubnet) -> IpSubnet {
         self.ranges.iter().copied().find(|range| subnet.contains(range.network())).unwrap_or(subnet)
     }
 }
 
 impl NetworkSpec {
-    /// Whether its containers are on one link: there are no virtual addresses, since nothing of Orca's is in between.
+    /// Returns whether the containers share one link (Linux bridge, macvlan or ipvlan). Such networks have no VIPs,
+    /// because Orca does not route their traffic.
     pub fn is_link(&self) -> bool {
         crate::LinkOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link != crate::Link::Routed)
     }
 
-    /// Whether its containers' packets do not come by the host, so that no port of theirs can be published.
+    /// Returns whether container traffic bypasses the host (macvlan, ipvlan), in which case ports cannot be published.
     pub fn is_elsewhere(&self) -> bool {
         crate::LinkOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link.parent().is_some())
     }
 
-    /// Whether a subnet of each family that it is to have is among these.
+    /// Returns whether `subnets` includes a subnet for each enabled address family.
     pub fn is_complete(&self, subnets: &[IpSubnet]) -> bool {
         let has = |v4: bool| subnets.iter().any(|subnet| subnet.is_ipv4() == v4);
         (self.ipam.no_ipv4 || has(true)) && (!self.ipam.ipv6 || has(false))
     }
 }
 
-/// How a container is connected.
+/// The network mode of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkMode {
-    /// Only a loopback device.
+    /// Only a loopback interface.
     None,
     /// The host's network namespace.
     Host,
-    /// These networks, in the order in which the way out prefers them.
+    /// Attached to these networks, in order of preference for the default route.
     Networks(Vec<AttachmentSpec>),
-    /// The network namespace of another container of the node, by its name or id.
+    /// The network namespace of another container on the node, given by name or id.
     Container(String),
-    /// That of a container of the same project's service, by its key.
+    /// The network namespace of a container of another service in the project, given by service key.
     Service(String),
 }
 
@@ -100,12 +100,12 @@ impl Default for NetworkMode {
 }
 
 impl NetworkMode {
-    /// Whether the namespace is another container's.
+    /// Returns whether the container joins the network namespace of another container.
     pub const fn is_shared(&self) -> bool {
         matches!(self, Self::Container(_) | Self::Service(_))
     }
 
-    /// The attachments asked for; none for `none` and `host`.
+    /// Returns the requested network attachments. Empty for every mode except `Networks`.
     pub fn attachments(&self) -> &[AttachmentSpec] {
         match self {
             Self::Networks(attachments) => attachments,
@@ -114,155 +114,143 @@ impl NetworkMode {
     }
 }
 
-/// One network of a container, as asked for.
+/// The requested attachment of a container to one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AttachmentSpec {
-    /// Name of the network in the store.
+    /// The network's name in the store.
     pub network: String,
-    /// Further names that DNS answers on this network.
+    /// Additional DNS names of the container on this network.
     pub aliases: Vec<String>,
-    /// Names that this container alone has for others on its networks: what it calls them, and what they are called.
+    /// DNS names for other containers that only this container resolves (`--link`), as a map from alias to target name.
     pub links: BTreeMap<String, String>,
-    /// A fixed IPv4 address.
+    /// A static IPv4 address.
     pub ipv4_address: Option<IpAddr>,
-    /// A fixed IPv6 address.
+    /// A static IPv6 address.
     pub ipv6_address: Option<IpAddr>,
-    /// The link address of its device; `None`: one that follows from its IPv4 address.
+    /// The interface's MAC address. `None` derives it from the IPv4 address.
     pub mac_address: Option<MacAddress>,
-    /// Name of the device in the container; `None`: the first free one of `eth0`, `eth1` and so on.
+    /// The interface name in the container. `None` uses the first free name of `eth0`, `eth1` and so on.
     pub interface_name: Option<String>,
-    /// Kernel parameters of the device, with `IFNAME` for its name: `net.ipv4.conf.IFNAME.log_martians`.
+    /// Per-interface sysctls, with `IFNAME` in place of the interface name: `net.ipv4.conf.IFNAME.log_martians`.
     pub sysctls: BTreeMap<String, String>,
-    /// Further addresses of the device, for its link alone.
+    /// Additional link-local addresses of the interface.
     pub link_local: Vec<IpAddr>,
-    /// The way out leads by the network with the highest, of equal ones by the first.
+    /// The network with the highest priority provides the default route. Ties go to the first network.
     pub gateway_priority: i64,
-    /// The network is the node's own ([`LocalNetwork`]), where the container will be; managers do not know it.
+    /// Whether the network is a [`LocalNetwork`] of the container's node, and so unknown to the managers.
     pub local: bool,
 }
 
-/// A network of one node alone, which its agent keeps.
+/// A local-scope network, which exists on a single node and is stored by its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalNetwork {
-    /// Its id.
     pub id: NetworkId,
-    /// Unique on the node.
+    /// The name, unique on the node.
     pub name: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// What carries it: `macvlan`, `ipvlan`, or empty for `bridge`.
+    /// The network driver: `macvlan`, `ipvlan`, or empty for `bridge`.
     pub driver: String,
-    /// Options of the driver, as given.
+    /// Driver options, as the user specified them.
     pub options: BTreeMap<String, String>,
-    /// No way out.
+    /// Whether external access is disabled.
     pub internal: bool,
-    /// As given; standalone containers may always join.
+    /// The value that the user specified. Standalone containers may attach regardless.
     pub attachable: bool,
-    /// Its subnets, one a family.
+    /// The network's subnets, one per address family.
     pub pools: Vec<AddressRange>,
 }
 
-/// A subnet and how its addresses are given out.
+/// A subnet and its address allocation settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressRange {
-    /// The subnet.
     pub subnet: IpSubnet,
-    /// Where containers without a fixed address get theirs from; `None`: the whole subnet.
+    /// The range from which dynamic addresses are allocated. `None` uses the whole subnet.
     pub range: Option<IpSubnet>,
-    /// The node's own address there.
+    /// The node's address in the subnet.
     pub gateway: IpAddr,
-    /// Addresses that belong to something else, by its name.
+    /// Addresses reserved for other hosts, keyed by name (`--aux-address`).
     pub auxiliary: BTreeMap<String, IpAddr>,
 }
 
-/// One network of a container, as it is.
+/// The actual attachment of a container to one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// Which network.
     pub network: NetworkId,
-    /// Its addresses there, one a family at most.
+    /// The container's addresses on the network, at most one per address family.
     pub addresses: Vec<IpAddr>,
 }
 
-/// A standalone container on a network of the cluster, as other nodes find it.
+/// A standalone container on a cluster network, as advertised to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attached {
-    /// Which network.
     pub network: NetworkId,
-    /// What DNS answers to there: its name, its short id, its aliases.
+    /// The container's DNS names on the network: its name, its short id and its aliases.
     pub names: Vec<String>,
-    /// Its addresses there.
+    /// The container's addresses on the network.
     pub addresses: Vec<IpAddr>,
 }
 
-/// How many ports of one container or service may be published: each costs memory, a descriptor or two, and elements of the packet
-/// filter.
+/// The maximum number of published ports per container or service. Each port uses memory, one or two file descriptors,
+/// and nftables elements.
 pub const MAX_PORTS: usize = 16_384;
 
-/// More ports than may be published.
+/// The error returned when the number of published ports exceeds [`MAX_PORTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} ports are too many: at most {MAX_PORTS} can be published; publish fewer, or use the host's network")]
 pub struct TooManyPorts(pub usize);
 
-/// Whether so many ports may be published.
-///
-/// # Errors
-/// If not.
+/// Checks that `count` does not exceed [`MAX_PORTS`].
 pub const fn check_port_count(count: usize) -> Result<(), TooManyPorts> {
     if count > MAX_PORTS { Err(TooManyPorts(count)) } else { Ok(()) }
 }
 
-/// A port that a service shows to the outside.
+/// A published port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PortSpec {
-    /// Only on this address of the node; `None`: on all.
+    /// The node address to publish on. `None` publishes on all addresses.
     pub host_ip: Option<IpAddr>,
-    /// Port on the node; `None`: Orca chooses a free one.
+    /// The port on the node. `None` lets Orca choose a free port.
     pub published: Option<u16>,
-    /// Port in the container.
+    /// The port in the container.
     pub target: u16,
-    /// tcp, udp or sctp.
     pub protocol: Protocol,
-    /// On every node, or only where a task runs.
+    /// Whether the port is published on every node or only on nodes that run a task.
     pub mode: PublishMode,
-    /// Where Orca chooses from while `published` is not given; `None`: its own range. With both, `published` is what was chosen.
+    /// The range from which Orca chooses a port if `published` is not set. `None` uses Orca's default range. If both
+    /// are set, `published` is the chosen port.
     pub choose_from: Option<PortRange>,
-    /// What services look for it by (`_NAME._tcp.SERVICE`).
+    /// The port's name in DNS SRV records (`_NAME._tcp.SERVICE`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Containers see the node instead of the client.
+    /// Whether traffic is source-NATed, so that containers see the node's address instead of the client's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub snat: bool,
 }
 
-/// Whether a port of one number cannot be had at both of these addresses of a node: without one it is on all, on an unspecified one on all of
-/// that family.
+/// Returns whether binding the same port on both host addresses would conflict. `None` covers all addresses, and an
+/// unspecified address covers its whole family.
 pub fn addresses_clash(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return true };
     one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified() || one == other)
 }
 
-/// Ports from the first to the last.
+/// An inclusive range of ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PortRange {
-    /// The first.
     pub first: u16,
-    /// The last.
     pub last: u16,
 }
 
 impl PortRange {
-    /// For containers that ask for any port: Linux' usual range for that (`ip_local_port_range`).
+    /// The range for containers that publish to a random port. It matches the Linux default for `ip_local_port_range`.
     pub const EPHEMERAL: Self = Self { first: 32_768, last: 60_999 };
 }
 
 /// A transport protocol.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs)]
 pub enum Protocol {
     #[default]
     Tcp,
@@ -270,14 +258,14 @@ pub enum Protocol {
     Sctp,
 }
 
-/// Where a published port answers.
+/// The nodes on which a port is published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PublishMode {
-    /// On every node, balanced over all tasks.
+    /// Published on every node and load-balanced across all tasks.
     #[default]
     Ingress,
-    /// On the node of each task.
+    /// Published only on the node of each task.
     Host,
 }
 

@@ -1,4 +1,4 @@
-//! Objects of the replicated state: a spec and what Orca has added to it.
+//! Objects of the replicated state. Each combines a spec with fields that Orca manages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,48 +12,46 @@ use crate::{
     ServiceId, ServiceMode, ServiceSpec, Timestamp, UpdateStatus,
 };
 
-/// What every object of the store has.
+/// Metadata common to all objects in the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
-    /// The state's version at the last change of this object.
+    /// The state version at which the object last changed.
     pub version: u64,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When it was last changed.
     pub updated_at: Timestamp,
 }
 
-/// The cluster itself.
+/// The cluster-wide settings and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Its id.
     pub id: ClusterId,
-    /// Version and times.
     pub meta: Meta,
-    /// Where subnets are taken from.
+    /// The pools from which subnets are allocated.
     pub address_pools: Vec<AddressPool>,
-    /// What the user wants of it.
+    /// The user-configurable settings.
     #[serde(default)]
     pub spec: ClusterSpec,
-    /// Whom its nodes trust; `None` while it is one node that is not open to others.
+    /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
     #[serde(default)]
     pub identity: Option<ClusterIdentity>,
-    /// Nodes that were removed, until their certificates have expired for certain; managers that were lost, for ever.
+    /// Removed nodes, each with the time by which its certificates have certainly expired. Lost managers are kept
+    /// forever.
     #[serde(default)]
     pub removed: BTreeMap<NodeId, Timestamp>,
-    /// Where its nodes listen for each other's packets, UDP.
+    /// The UDP port on which nodes listen for mesh traffic.
     #[serde(default = "mesh_port")]
     pub data_path_port: u16,
-    /// What all of its managers know of the replicated log, at least: it only goes up.
+    /// The feature level: the version of the Raft log format that all managers support. It never decreases.
     #[serde(default)]
     pub level: u32,
-    /// Who may reach published ports.
+    /// The firewall rules for published ports.
     #[serde(default)]
     pub firewall: Firewall,
-    /// Leases of before the heartbeat was shortened, by until when nodes may hold them.
+    /// Longer leases granted before the heartbeat period was shortened, keyed by the time until which nodes may hold
+    /// them.
     #[serde(default)]
     pub held: BTreeMap<Timestamp, Duration>,
-    /// Until when certificates of before their life was shortened may be valid.
+    /// The latest possible expiry of certificates issued before the validity period was shortened.
     #[serde(default)]
     pub certified: Timestamp,
 }
@@ -62,196 +60,190 @@ const fn mesh_port() -> u16 {
     MESH_PORT
 }
 
-/// A range that subnets of one size are cut from.
+/// An address range that is divided into subnets of equal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressPool {
-    /// The range.
     pub base: IpSubnet,
-    /// Prefix length of each subnet.
+    /// The prefix length of each subnet.
     pub prefix: u8,
 }
 
-/// A service.
+/// A service in the store: its spec and the state that Orca manages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// Its id.
     pub id: ServiceId,
-    /// Version and times.
     pub meta: Meta,
-    /// What the user declares.
     pub spec: ServiceSpec,
-    /// Goes up when a change of the spec asks for new containers, and with `--force-recreate`.
+    /// Incremented when a spec change requires new containers, and by `--force-recreate`.
     pub spec_version: u64,
-    /// The first `spec_version` whose anonymous volumes later containers take over (`up --renew-anon-volumes`).
+    /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
     pub volumes_since: u64,
-    /// To be removed once its tasks are, dependents first.
+    /// Whether the service is being removed. It is deleted after its tasks, and dependent services are removed first.
     pub removing: bool,
-    /// Its new tasks are made ready and wait for a user to start them.
+    /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]
     pub held: bool,
-    /// Addresses and ports given to it.
+    /// The VIPs and ports allocated to the service.
     pub endpoint: Endpoint,
-    /// What it was before its tasks were last asked to be others.
+    /// The spec before the last update that replaced the service's tasks.
     #[serde(default)]
     pub previous: Option<Box<PreviousSpec>>,
-    /// How its last rolling update goes, or went.
+    /// The status of the current or most recent rolling update.
     #[serde(default)]
     pub update: Option<UpdateStatus>,
-    /// Its tasks move, one after the other, to nodes that have less to do, until none would be better off elsewhere.
+    /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
+    /// improves the balance.
     #[serde(default)]
     pub rebalances: bool,
 }
 
-/// What a service was.
+/// The previous spec of a service, kept for rollback.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousSpec {
-    /// What the user had declared.
     pub spec: ServiceSpec,
-    /// Its `spec_version`: tasks of it that are still there need not be made anew.
+    /// The `spec_version` of that spec. Remaining tasks of this version need not be recreated on rollback.
     pub spec_version: u64,
 }
 
 impl Service {
-    /// A service that has just been declared.
+    /// Creates a service at spec version 1.
     pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, held: bool) -> Self {
         let (endpoint, previous, update) = (Endpoint::default(), None, None);
         let (spec_version, volumes_since, removing, rebalances) = (1, 0, false, false);
         Self { id, meta, spec, spec_version, volumes_since, removing, held, endpoint, previous, update, rebalances }
     }
 
-    /// What it was before, if it can go back.
+    /// Returns the spec that a rollback would restore, if there is one.
     pub fn previous_spec(&self) -> Option<&ServiceSpec> {
         self.previous.as_ref().map(|previous| &previous.spec)
     }
 
-    /// The newest `spec_version` that any task of it may be of.
+    /// Returns the highest `spec_version` that a task of this service can have.
     pub fn newest_version(&self) -> u64 {
         self.spec_version.max(self.previous.as_ref().map_or(0, |previous| previous.spec_version))
     }
 
-    /// Whether it is to have any container.
+    /// Returns whether the service should have containers: it is neither scaled to zero nor being removed.
     pub fn wants_containers(&self) -> bool {
         self.spec.mode != ServiceMode::Replicated { replicas: 0 } && !self.removing
     }
 }
 
-/// Addresses and ports that the allocator has given to a service.
+/// The VIPs and ports that the allocator assigned to a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
-    /// One virtual address a network and family.
+    /// One VIP per network and address family.
     pub vips: Vec<Vip>,
-    /// The spec's ports, each with its published port.
+    /// The ports from the spec, each with its published port assigned.
     pub ports: Vec<PortSpec>,
 }
 
-/// A service's address on a network.
+/// A service's virtual IP (VIP) on a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vip {
-    /// On which network.
     pub network: NetworkId,
-    /// Inside that network's subnet.
+    /// An address in the network's subnet.
     pub address: IpAddr,
 }
 
-/// A network.
+/// A cluster network in the store: its spec and its allocated addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Its id.
     pub id: NetworkId,
-    /// Version and times.
     pub meta: Meta,
-    /// What the user asks for.
     pub spec: NetworkSpec,
-    /// Disjoint from every other network's.
+    /// The allocated subnets. They do not overlap those of any other network.
     pub subnets: Vec<IpSubnet>,
-    /// Parts of the subnets whose addresses a node may give to its containers.
+    /// The address blocks from which each node may allocate container addresses.
     pub leases: BTreeMap<NodeId, Vec<IpSubnet>>,
-    /// Single addresses that nodes want besides, in the order in which they have asked.
+    /// Claims for single addresses outside the claiming node's blocks, in request order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
 
 impl Network {
-    /// The node in one of whose parts an address lies.
+    /// Returns the node whose address blocks contain `address`.
     pub fn lessee_of(&self, address: std::net::IpAddr) -> Option<NodeId> {
         self.leases.iter().find(|(_, parts)| parts.iter().any(|part| part.contains(address))).map(|(node, _)| *node)
     }
 }
 
-/// A node.
+/// A cluster node in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its id.
     pub id: NodeId,
-    /// Version and times.
     pub meta: Meta,
-    /// What it says of itself.
+    /// The properties that the node reports.
     pub description: NodeDescription,
-    /// Whether its agent is heard of.
+    /// The liveness of the node's agent.
     pub state: NodeState,
-    /// What the user wants of it.
+    /// The user-configurable settings.
     #[serde(default)]
     pub spec: NodeSpec,
-    /// Its public key, which is who it is; empty for one that has not joined, or has left.
+    /// The public key that identifies the node. Empty if the node has not joined or has left.
     #[serde(default)]
     pub key: Vec<u8>,
-    /// As the other managers know it, if it is one.
+    /// The node's Raft identity, if it is a manager.
     #[serde(default)]
     pub manager: Option<ManagerMember>,
-    /// The address that it is reached at.
+    /// The address at which other nodes reach this node.
     #[serde(default)]
     pub address: String,
-    /// A second key, with which it is a worker only: what its agent has while its manager is locked. Empty: none.
+    /// A second public key with only worker privileges, which the agent uses while the node's manager is locked. Empty
+    /// if there is none.
     #[serde(default)]
     pub agent_key: Vec<u8>,
 }
 
-/// What a node says of itself.
+/// The properties that a node reports to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDescription {
-    /// Host name.
     pub hostname: String,
-    /// `x86_64` or `aarch64`.
+    /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: String,
-    /// `linux`.
+    /// The operating system, always `linux`.
     pub os: String,
-    /// Version of Orca.
+    /// The Orca version.
     pub engine_version: String,
-    /// Billionths of a CPU.
+    /// The CPU capacity in billionths of a CPU.
     pub nano_cpus: u64,
-    /// Bytes.
+    /// The total memory in bytes.
     pub memory: u64,
-    /// Its end of the mesh, while it has one.
+    /// The node's WireGuard endpoint, if it has one.
     pub mesh: Option<MeshEnd>,
-    /// Labels that its daemon was given (`engine.labels`).
+    /// The labels configured on the node's daemon (`engine.labels`).
     pub labels: BTreeMap<String, String>,
-    /// So many of each kind of things that it is said to have.
+    /// The generic resources that the node advertises, as a count per kind.
     pub generic: BTreeMap<String, u64>,
-    /// SHA-256 of the certificate of the CA that its own is of; empty for one that has none.
+    /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty if the node has no
+    /// certificate.
     pub authority: Vec<u8>,
-    /// Named volumes whose files are on it and nowhere else.
+    /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
-    /// Subnets that it has without its managers, each with what has it there: `device eth0`, `network front`.
+    /// Subnets in local use that the managers do not control, each with a description of its user, such as `device
+    /// eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,
-    /// Its standalone containers on its managers' networks, in order.
+    /// The node's standalone containers on cluster networks, sorted.
     pub attached: Vec<Attached>,
-    /// How the digests begin of the images that it was given last by name: made, loaded or pulled there, and not for a task.
+    /// Digest prefixes of the images most recently tagged on the node by a build, load or pull. Images pulled for tasks
+    /// are excluded.
     pub images: BTreeSet<String>,
-    /// Its claims, and those of other nodes to addresses of its parts with its answers.
+    /// The node's address claims, and its responses to other nodes' claims for addresses in its blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
 
 impl NodeDescription {
-    /// Whether it says that it has the image of this name, which has a digest.
+    /// Returns whether the node reports having the image `name`, which must include a digest.
     pub fn has_image(&self, name: &str) -> bool {
         let digest = name.rsplit_once("@sha256:").and_then(|(_, hex)| hex.get(..12));
         digest.is_some_and(|digest| self.images.contains(digest))
     }
 
-    /// The first of these subnets that the node has something of by other means, with what and by whom.
+    /// Finds the first of `subnets` that overlaps a subnet in local use. Returns that subnet, the local subnet and a
+    /// description of its user.
     pub fn overlap<'a>(&'a self, subnets: &'a [IpSubnet]) -> Option<(IpSubnet, IpSubnet, &'a str)> {
         let holder = |subnet: &IpSubnet| {
             let (other, holder) = self.subnets.iter().find(|(other, _)| other.overlaps(subnet))?;
@@ -261,49 +253,45 @@ impl NodeDescription {
     }
 }
 
-/// Whether a node's agent is heard of.
+/// The liveness of a node, as seen by the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// Not yet, or not since this leader began.
+    /// The agent has not connected yet, or not since the current leader was elected.
     #[default]
     Unknown,
-    /// Its session is up.
+    /// The agent has an active session.
     Ready,
-    /// It has missed its deadline.
+    /// The agent missed its heartbeat deadline.
     Down,
 }
 
-/// A secret.
+/// A secret in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// Its id.
     pub id: SecretId,
-    /// Version and times.
     pub meta: Meta,
-    /// What the user gives.
     pub spec: SecretSpec,
-    /// Another one has its name now; it is kept for those that were made with it.
+    /// Whether a newer secret has taken over the name. This one is retained for the containers that were created with
+    /// it.
     #[serde(default)]
     pub superseded: bool,
 }
 
-/// A config.
+/// A config in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// Its id.
     pub id: ConfigId,
-    /// Version and times.
     pub meta: Meta,
-    /// What the user gives.
     pub spec: ConfigSpec,
-    /// Another one has its name now; it is kept for those that were made with it.
+    /// Whether a newer config has taken over the name. This one is retained for the containers that were created with
+    /// it.
     #[serde(default)]
     pub superseded: bool,
 }
 
 impl Node {
-    /// A node that has said so much of itself, and nothing else.
+    /// Creates a node with the default spec and no keys, address or Raft identity.
     pub fn new(id: NodeId, meta: Meta, description: NodeDescription, state: NodeState) -> Self {
         let (spec, key, manager, address) = (NodeSpec::default(), Vec::new(), None, String::new());
         Self { id, meta, description, state, spec, key, manager, address, agent_key: Vec::new() }
@@ -314,7 +302,7 @@ impl Node {
         self.state == NodeState::Ready || self.description != NodeDescription::default()
     }
 
-    /// What people call it: its host name, or its id until it has told that.
+    /// Returns the node's display name: its hostname, or its id if it has not reported a hostname yet.
     pub fn name(&self) -> String {
         match self.description.hostname.as_str() {
             "" => self.id.to_string(),
@@ -324,14 +312,14 @@ impl Node {
 }
 
 impl Cluster {
-    /// A cluster that is not open to others.
+    /// Creates a single-node cluster that other nodes cannot join yet.
     pub fn new(id: ClusterId, meta: Meta, address_pools: Vec<AddressPool>) -> Self {
         let (spec, removed, held, certified) = Default::default();
         let (identity, data_path_port, level, firewall) = (None, MESH_PORT, 0, Firewall::default());
         Self { id, meta, address_pools, spec, identity, removed, data_path_port, level, firewall, held, certified }
     }
 
-    /// The longest lease that a node may hold.
+    /// Returns the longest lease that a node may still hold at `now`.
     pub fn longest_lease(&self, now: Timestamp) -> Duration {
         let held = self.held.iter().filter(|(until, _)| **until > now).map(|(_, lease)| *lease);
         held.fold(self.spec.heartbeat, Duration::max)

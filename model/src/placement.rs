@@ -1,4 +1,4 @@
-//! Where tasks may run.
+//! Placement constraints and preferences.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,35 +7,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Availability, Node, NodeId};
 
-/// Where tasks may run.
+/// The rules that determine on which nodes a service's tasks may run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
-    /// Pinned: the node where `up` ran, so that binds and `./` mean what they say.
+    /// The node to which tasks are pinned. `compose up` pins to the node where it ran, so that bind mounts and relative
+    /// paths refer to that host.
     pub node: Option<NodeId>,
-    /// What must hold of a node.
+    /// Constraints that a node must satisfy.
     pub constraints: Vec<Constraint>,
-    /// Spread evenly over what nodes have of these, the first before the others.
+    /// Node attributes over whose values tasks are spread evenly, in order of precedence.
     pub preferences: Vec<Attribute>,
-    /// Most tasks of the service on one node; 0: any number.
+    /// The maximum number of the service's tasks per node. 0 means unlimited.
     pub max_replicas: u32,
-    /// What its image runs on, `linux/amd64`; empty: not known.
+    /// The platforms that the image supports, such as `linux/amd64`. Empty if unknown.
     pub platforms: Vec<String>,
 }
 
 impl Placement {
-    /// The first constraint that the node does not meet.
+    /// Returns the first constraint that `node` does not satisfy.
     pub fn unmet(&self, node: &Node) -> Option<&Constraint> {
         self.constraints.iter().find(|constraint| !constraint.is_met(node))
     }
 
-    /// What the node takes of such tasks. Those that belong to it are its own, as Compose's beside Swarm: it neither refuses them nor gives
-    /// them away.
+    /// Returns the node's effective availability for these tasks. Tasks pinned to the node ignore pause and drain, like
+    /// Compose containers on a Swarm node.
     pub fn availability(&self, node: &Node) -> Availability {
         if self.node == Some(node.id) { Availability::Active } else { node.spec.availability }
     }
 
-    /// Whether the image runs on the node, as far as both are known.
+    /// Returns whether the image supports the node's platform. Returns `true` if either platform is unknown.
     pub fn runs_on(&self, node: &Node) -> bool {
         let (os, own) = (node.description.os.as_str(), architecture(&node.description.architecture));
         let is_own = |platform: &String| {
@@ -45,7 +46,7 @@ impl Placement {
     }
 }
 
-/// What nodes are told apart by.
+/// A node attribute that placement constraints and preferences can refer to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Attribute {
@@ -59,20 +60,20 @@ pub enum Attribute {
     Os,
     /// `node.platform.arch`
     Arch,
-    /// `node.labels.KEY`: what the cluster's operator says of it.
+    /// `node.labels.KEY`: a label that the cluster operator set on the node.
     NodeLabel(String),
-    /// `engine.labels.KEY`: what its daemon was given.
+    /// `engine.labels.KEY`: a label configured on the node's daemon.
     EngineLabel(String),
 }
 
 impl Attribute {
-    /// What the node has of it; nothing where it lacks the label.
+    /// Returns the attribute's value for `node`. A missing label yields an empty string.
     pub fn of<'a>(&self, node: &'a Node) -> std::borrow::Cow<'a, str> {
         let description = &node.description;
         match self {
             Self::Id => node.id.to_string().into(),
             Self::Hostname => description.hostname.as_str().into(),
-            // A lone node, which has no key yet, is its own manager.
+            // A standalone node has no key yet and acts as its own manager.
             Self::Role if node.key.is_empty() => "manager".into(),
             Self::Role => node.spec.role.word().into(),
             Self::Os => description.os.as_str().into(),
@@ -83,7 +84,7 @@ impl Attribute {
     }
 }
 
-/// Go's and the kernel's names of one architecture are one.
+/// Normalizes Go's architecture names to those of the kernel.
 fn architecture(name: &str) -> &str {
     match name {
         "amd64" | "x86-64" => "x86_64",
@@ -106,24 +107,24 @@ impl fmt::Display for Attribute {
     }
 }
 
-/// A text that says nothing of nodes.
+/// The error returned for an invalid placement constraint or preference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// Nodes are not told apart by that.
+    /// The node attribute is unknown.
     #[error(
         "{0:?} is nothing that nodes are told apart by: expected node.id, node.hostname, node.role, node.platform.os, \
          node.platform.arch, node.labels.KEY or engine.labels.KEY"
     )]
     Attribute(String),
-    /// No comparison.
+    /// The constraint has no comparison operator.
     #[error("{0:?} is no constraint: expected one of == and !=, as in node.role==worker")]
     Operator(String),
-    /// Nothing to compare with.
+    /// The constraint has no value.
     #[error("{0:?} compares with nothing")]
     Value(String),
 }
 
-/// The beginning of what a user has written.
+/// Truncates user input for an error message.
 fn shown(text: &str) -> String {
     text.chars().take(80).collect()
 }
@@ -161,20 +162,19 @@ impl From<Attribute> for String {
     }
 }
 
-/// What must hold of a node.
+/// A placement constraint, such as `node.role==worker`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Constraint {
-    /// What of the node.
     pub attribute: Attribute,
-    /// `==`, else `!=`.
+    /// `true` for `==`, `false` for `!=`.
     pub equal: bool,
-    /// The value; upper and lower case are one, as in Swarm.
+    /// The value to compare with. The comparison is case-insensitive, as in Swarm.
     pub value: String,
 }
 
 impl Constraint {
-    /// Whether the node meets it.
+    /// Returns whether `node` satisfies the constraint.
     pub fn is_met(&self, node: &Node) -> bool {
         let value = if self.attribute == Attribute::Arch { architecture(&self.value) } else { &self.value };
         self.attribute.of(node).eq_ignore_ascii_case(value) == self.equal
@@ -196,7 +196,7 @@ impl FromStr for Constraint {
         let (equal, (attribute, value)) = match (split("=="), split("!=")) {
             (Some(parts), None) => (true, parts),
             (None, Some(parts)) => (false, parts),
-            // The first one counts; the other belongs to the value.
+            // The first operator applies. The second is part of the value.
             (Some(equal), Some(other)) if equal.0.len() < other.0.len() => (true, equal),
             (Some(_), Some(other)) => (false, other),
             (None, None) => return Err(PlacementError::Operator(shown(text))),

@@ -1,25 +1,21 @@
-//! What a node has of its own: what it brings into a cluster, or loses with one.
+//! The state of a single node, which is imported or discarded when the node joins a cluster.
 
 use std::collections::BTreeSet;
 
 use crate::{Config, Firewall, Network, Release, Secret, Service, Task};
 
-/// Everything that users have declared, with what came of it.
+/// All objects that users created on a node, and the tasks and releases derived from them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Projects {
-    /// What services are on.
     pub networks: Vec<Network>,
-    /// What they may see.
     pub secrets: Vec<Secret>,
-    /// The same that is not secret.
     pub configs: Vec<Config>,
-    /// Them.
     pub services: Vec<Service>,
-    /// Whose containers the node has.
+    /// The tasks whose containers exist on the node.
     pub tasks: Vec<Task>,
-    /// Who may reach their published ports.
+    /// The firewall rules for published ports.
     pub firewall: Firewall,
-    /// What stacks were, of each the oldest first.
+    /// The release history of each stack, oldest first.
     pub releases: Vec<Release>,
 }
 
@@ -29,8 +25,10 @@ impl Projects {
         self.services.iter().filter_map(|service| Some(service.spec.stack.as_ref()?.stack.as_str())).collect()
     }
 
-    /// It in words, for who is about to lose it: `projects blog, shop; secrets key`. What a project has is not told apart from it, nor what
-    /// is on its way out. Empty: nobody would miss anything.
+    /// Summarizes the state for a user who is about to discard it: `projects blog, shop; secrets key`.
+    ///
+    /// Objects that belong to a project and services that are being removed are not listed. Returns an empty string if
+    /// nothing would be lost.
     pub fn summary(&self) -> String {
         let Self { networks, secrets, configs, services, tasks: _, firewall, releases: _ } = self;
         let project = |service: &Service| {

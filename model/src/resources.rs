@@ -1,56 +1,56 @@
-//! Limits, reservations, restart policy, log configuration.
+//! Resource limits, reservations and restart policies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What a container may use, and what the scheduler keeps for it.
+/// The resource limits and reservations of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
     /// Hard limits.
     pub limits: Limits,
-    /// Kept free for it by the scheduler; `memory` is also a soft limit.
+    /// Resources that the scheduler reserves for the container. `memory` is also a soft limit.
     pub reservations: Reservations,
 }
 
-/// Hard limits; `None` is none.
+/// Hard resource limits. `None` means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Billionths of a CPU.
+    /// The CPU limit in billionths of a CPU.
     pub nano_cpus: Option<u64>,
-    /// Relative weight, 1024 by default.
+    /// The relative CPU weight. Defaults to 1024.
     pub cpu_shares: Option<u64>,
-    /// CPUs that it may run on, such as `0-2,4`.
+    /// The CPUs that the container may run on, such as `0-2,4`.
     pub cpuset: Option<String>,
-    /// Bytes.
+    /// The memory limit in bytes.
     pub memory: Option<u64>,
-    /// Bytes of memory and swap together; -1 is unlimited swap.
+    /// The limit on memory plus swap, in bytes. -1 allows unlimited swap.
     pub memory_swap: Option<i64>,
-    /// Processes and threads; -1 or 0 is unlimited.
+    /// The maximum number of processes and threads. -1 or 0 means unlimited.
     pub pids: Option<i64>,
-    /// Microseconds in which `cpu_quota` may be used up; not together with `nano_cpus`.
+    /// The CFS period for `cpu_quota`, in microseconds. Conflicts with `nano_cpus`.
     pub cpu_period: Option<u64>,
-    /// Microseconds of CPU time in a period; -1 is unlimited.
+    /// The CPU time per period, in microseconds. -1 means unlimited.
     pub cpu_quota: Option<i64>,
-    /// The same for real-time scheduling (cgroup v1).
+    /// The real-time scheduling period in microseconds (cgroup v1).
     pub cpu_rt_period: Option<u64>,
-    /// Microseconds of real-time CPU time in such a period.
+    /// The real-time CPU time per period, in microseconds.
     pub cpu_rt_runtime: Option<i64>,
-    /// Memory nodes that it may use, such as `0-1`.
+    /// The NUMA memory nodes that the container may use, such as `0-1`.
     pub cpuset_mems: Option<String>,
-    /// How readily its memory is swapped out, 0 to 100 (cgroup v1).
+    /// The tendency to swap out the container's memory, from 0 to 100 (cgroup v1).
     pub memory_swappiness: Option<u64>,
-    /// Make it wait instead of killing it when it is out of memory (cgroup v1).
+    /// Block the container instead of killing it when it runs out of memory (cgroup v1).
     pub oom_kill_disable: bool,
-    /// Block devices.
+    /// Block I/O limits.
     pub block_io: BlockIo,
 }
 
 impl Limits {
-    /// Takes over what `change` gives. Nothing of the limits may be forgotten here, so they are taken apart.
+    /// Overwrites the limits that are set in `change`. The destructuring makes a forgotten field a compile error.
     pub fn update(&mut self, change: Self) {
         let Self {
             nano_cpus,
@@ -80,7 +80,7 @@ impl Limits {
         given(&mut self.cpu_rt_runtime, cpu_rt_runtime);
         given(&mut self.cpuset_mems, cpuset_mems);
         given(&mut self.memory_swappiness, memory_swappiness);
-        // Rates of devices stay as they are.
+        // Per-device limits are left unchanged.
         given(&mut self.block_io.weight, block_io.weight);
         self.oom_kill_disable |= oom_kill_disable;
     }
@@ -92,81 +92,83 @@ fn given<T>(present: &mut Option<T>, change: Option<T>) {
     }
 }
 
-/// Limits of block devices, by path on the node.
+/// Block I/O limits. Devices are identified by their path on the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlockIo {
-    /// Relative weight, 10 to 1000.
+    /// The relative weight, from 10 to 1000.
     pub weight: Option<u16>,
-    /// Weights on one device.
+    /// Per-device weights.
     pub weight_devices: Vec<DeviceRate>,
-    /// Bytes a second that may be read.
+    /// Read limits in bytes per second.
     pub read_bps: Vec<DeviceRate>,
-    /// Bytes a second that may be written.
+    /// Write limits in bytes per second.
     pub write_bps: Vec<DeviceRate>,
-    /// Reads a second.
+    /// Read limits in operations per second.
     pub read_iops: Vec<DeviceRate>,
-    /// Writes a second.
+    /// Write limits in operations per second.
     pub write_iops: Vec<DeviceRate>,
 }
 
-/// A number for one device.
+/// A rate limit or weight for one block device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceRate {
-    /// Path on the node.
+    /// The device's path on the node.
     pub path: String,
-    /// Bytes or operations a second, or a weight.
+    /// Bytes per second, operations per second, or a weight.
     pub rate: u64,
 }
 
-/// What the scheduler counts.
+/// The resources that the scheduler reserves for a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reservations {
-    /// Billionths of a CPU.
+    /// Reserved CPU in billionths of a CPU.
     pub nano_cpus: u64,
-    /// Bytes.
+    /// Reserved memory in bytes.
     pub memory: u64,
-    /// So many of each kind of things that nodes are said to have (`--node-generic-resource`).
+    /// Reserved generic resources, as a count per kind (`--node-generic-resource`).
     pub generic: BTreeMap<String, u64>,
 }
 
-/// What the agent does when the container's process ends by itself.
+/// The policy that the agent applies when a container's process exits without being stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartPolicy {
-    /// In which case to run it again.
+    /// The condition under which the container is restarted.
     pub condition: RestartCondition,
-    /// How often at most since a user has started the container, or within the window; `None` is without end.
+    /// The maximum number of restarts since a user last started the container, or within `window`. `None` means
+    /// unlimited.
     pub max_attempts: Option<u64>,
-    /// Wait before a restart; `None`: Docker's back-off from 100 ms, doubled up to 1 min.
+    /// The delay before a restart. `None` uses Docker's backoff, which starts at 100 ms and doubles up to 1 min.
     pub delay: Option<Duration>,
-    /// How long a restart counts; `None`: as long as nobody starts the container anew.
+    /// The period during which a restart counts toward `max_attempts`. With `None`, it counts until a user starts the
+    /// container again.
     pub window: Option<Duration>,
-    /// A container whose health check fails is ended, and has failed, as Swarm's; else it runs on, as Docker's and Compose's. Managers
-    /// say so of tasks.
+    /// Whether an unhealthy container is stopped and treated as failed, as in Swarm. Otherwise it keeps running, as in
+    /// Docker and Compose. Managers set this for tasks.
     pub ends_unhealthy: bool,
 }
 
 impl RestartPolicy {
-    /// Whether a container that has failed and was run again so often may be so for ever: without a most, or with a window, which forgives
-    /// what was long ago.
+    /// Returns whether a container that has restarted `restarts` times may keep restarting indefinitely. That is the
+    /// case without `max_attempts`, or if it has exceeded `max_attempts` because older restarts fell out of the window.
     pub fn is_endless(&self, restarts: u32) -> bool {
         self.max_attempts.is_none_or(|most| u64::from(restarts) > most)
     }
 }
 
-/// In which case a container runs again.
+/// The condition under which a container is restarted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartCondition {
-    /// Never.
+    /// Never restart.
     #[default]
     No,
-    /// When it ended with a code other than zero.
+    /// Restart after a non-zero exit code.
     OnFailure,
-    /// Whatever its code; and when the daemon starts, even if a user had stopped it.
+    /// Restart after any exit, and when the daemon starts, even if a user had stopped the container.
     Always,
-    /// Whatever its code, but not after a user has stopped it.
+    /// Restart after any exit, unless a user stopped the container.
     UnlessStopped,
 }

@@ -1,4 +1,4 @@
-//! How the tasks of a service give way to those of a newer spec.
+//! The configuration and status of rolling updates.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 use crate::Timestamp;
 use crate::cluster::words;
 
-/// How tasks give way to newer ones.
+/// The settings of a rolling update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpdateConfig {
-    /// So many at a time; 0: all at once.
+    /// The number of tasks to update simultaneously. 0 updates all of them together.
     pub parallelism: u32,
-    /// Time between a task that runs and the next that gives way.
+    /// The delay between a new task running and the replacement of the next task.
     pub delay: Duration,
-    /// What to do when more fail than may.
+    /// The action to take when failures exceed `max_failure_ratio`.
     pub failure_action: FailureAction,
-    /// How long new tasks are watched after the last of them runs.
+    /// The time for which new tasks are monitored after the last of them starts running.
     pub monitor: Duration,
-    /// Millionths of the tasks that may fail.
+    /// The tolerated fraction of failed tasks, in millionths.
     pub max_failure_ratio: u32,
-    /// Which of the two containers is there first.
+    /// Whether the old task stops before the new one starts, or after.
     pub order: UpdateOrder,
 }
 
@@ -38,70 +38,67 @@ impl Default for UpdateConfig {
     }
 }
 
-/// What to do when an update fails.
+/// The action to take when an update fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureAction {
-    /// Leave the other tasks as they are.
+    /// Pause the update and leave the remaining tasks unchanged.
     #[default]
     Pause,
-    /// Go on.
+    /// Continue the update.
     Continue,
-    /// Go back to what the service was before.
+    /// Roll back to the previous spec.
     Rollback,
 }
 
-/// Which of the two containers is there first.
+/// The order in which an update stops the old task and starts the new one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpdateOrder {
-    /// The new one starts when the old one has ended.
+    /// Start the new task after the old one has stopped.
     #[default]
     StopFirst,
-    /// The old one ends when the new one serves.
+    /// Stop the old task once the new one can receive traffic.
     StartFirst,
 }
 
 words!(FailureAction, "pause, continue or rollback", Pause = "pause", Continue = "continue", Rollback = "rollback");
 words!(UpdateOrder, "stop-first or start-first", StopFirst = "stop-first", StartFirst = "start-first");
 
-/// How a rolling update goes.
+/// The status of a rolling update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateStatus {
-    /// How far it is.
     pub state: UpdateState,
-    /// When it began.
     pub started_at: Timestamp,
-    /// When it was over.
     pub completed_at: Timestamp,
-    /// Why, in words.
+    /// A human-readable explanation of the state.
     pub message: String,
 }
 
 impl UpdateStatus {
-    /// One that begins.
+    /// Returns the status of an update or rollback that starts at `now`.
     pub fn begin(state: UpdateState, now: Timestamp) -> Self {
         let message = if state == UpdateState::Updating { "update in progress" } else { "rollback in progress" };
         Self { state, started_at: now, completed_at: Timestamp::NEVER, message: message.into() }
     }
 }
 
-/// How far a rolling update is.
+/// The state of a rolling update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateState {
-    /// It goes on.
+    /// The update is in progress.
     #[default]
     Updating,
-    /// Too much has failed; a user must decide.
+    /// The update is paused because too many tasks failed. A user must intervene.
     Paused,
-    /// All tasks are of the new spec.
+    /// All tasks use the new spec.
     Completed,
-    /// It goes back.
+    /// A rollback is in progress.
     RollbackStarted,
-    /// Too much has failed on the way back.
+    /// The rollback is paused because too many tasks failed.
     RollbackPaused,
-    /// All tasks are of the earlier spec again.
+    /// All tasks use the previous spec again.
     RollbackCompleted,
 }
 
@@ -117,17 +114,17 @@ words!(
 );
 
 impl UpdateState {
-    /// Whether tasks give way now.
+    /// Returns whether an update or rollback is currently replacing tasks.
     pub fn goes_on(self) -> bool {
         matches!(self, Self::Updating | Self::RollbackStarted)
     }
 
-    /// Whether it waits for a user.
+    /// Returns whether the update or rollback is paused and needs user action.
     pub fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
     }
 
-    /// Whether it is a way back.
+    /// Returns whether this is one of the rollback states.
     pub fn is_back(self) -> bool {
         matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
     }

@@ -1,21 +1,20 @@
-//! Bytes that must not be shown.
+//! A wrapper that keeps secret bytes out of logs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The content of a secret. `Debug` shows its length only.
+/// The payload of a secret. `Debug` shows only its length.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretData(Vec<u8>);
 
 impl SecretData {
-    /// Takes the content over.
     pub const fn new(data: Vec<u8>) -> Self {
         Self(data)
     }
 
-    /// The content, for the one place that writes it into a container or encrypts it.
+    /// Returns the payload. Use it only to write the secret into a container or to encrypt it.
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
@@ -29,7 +28,8 @@ impl fmt::Debug for SecretData {
 
 impl Drop for SecretData {
     fn drop(&mut self) {
-        // Best effort: keeps the content out of memory that is given back; black_box stops the writes from being elided.
+        // Best-effort zeroing keeps the payload out of freed memory. `black_box` stops the compiler from eliding the
+        // writes.
         self.0.fill(0);
         std::hint::black_box(&self.0);
     }

@@ -1,4 +1,4 @@
-//! Services and stacks: what users declare.
+//! The specs of services, secrets, configs and stacks.
 
 use std::collections::BTreeMap;
 
@@ -8,52 +8,52 @@ use crate::{
     ContainerSpec, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode, SecretData, UpdateConfig,
 };
 
-/// A service as the user declares it. Orca never edits it.
+/// The user-specified configuration of a service. Orca never modifies it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceSpec {
-    /// Unique in the cluster: `STACK_SERVICE`, or for a Compose project `PROJECT-SERVICE`.
+    /// The name, unique in the cluster: `STACK_SERVICE`, or `PROJECT-SERVICE` in a Compose project.
     pub name: String,
     /// Labels of the service (`deploy.labels`).
     pub labels: BTreeMap<String, String>,
-    /// The stack or project it belongs to, and its key there.
+    /// The stack or project that the service belongs to, and the service's key in it.
     pub stack: Option<StackMember>,
-    /// How many tasks.
+    /// The service mode, including the replica count.
     pub mode: ServiceMode,
-    /// What each task runs.
+    /// The container that each task runs.
     pub container: ContainerSpec,
-    /// A name for the container instead of the generated one; only with a single replica.
+    /// A container name that replaces the generated one. Only valid with a single replica.
     pub container_name: Option<String>,
-    /// What generated names of containers begin with, up to the slot, instead of the service's name and a dash.
+    /// The part of generated container names before the slot number. Defaults to the service name followed by a dash.
     pub container_prefix: Option<String>,
-    /// How tasks are connected.
+    /// The network mode of the tasks.
     pub network: NetworkMode,
     /// Published ports.
     pub ports: Vec<PortSpec>,
-    /// Whether the service name means a virtual address or all task addresses.
+    /// Whether the service name resolves to a VIP or to the addresses of all tasks.
     pub endpoint_mode: EndpointMode,
-    /// Which of its tasks a connection goes to.
+    /// The policy that selects a task for a new connection.
     pub balancing: Balancing,
-    /// What must be so before tasks start, by service key in the same stack.
+    /// Conditions that must be met before tasks start, keyed by service key within the stack.
     pub depends_on: BTreeMap<String, Dependency>,
-    /// Where tasks may run.
     pub placement: Placement,
-    /// The key of the service whose `pre_start` this is a step of: it runs to its end once for it, before its containers
-    /// start, and goes with it.
+    /// For a `pre_start` step, the key of the service that owns it. The step runs to completion once, before that
+    /// service's containers start, and is removed with that service.
     pub step_of: Option<String>,
-    /// How tasks give way to those of a newer spec; `None`: all at once, each container after the one before it is gone, as
-    /// Compose does.
+    /// The rolling update settings. With `None`, all tasks are replaced together and each old container is removed
+    /// before its replacement is created, as in Compose.
     pub update: Option<UpdateConfig>,
-    /// The same, on the way back.
+    /// The settings for a rollback.
     pub rollback: Option<UpdateConfig>,
-    /// Counts the times that tasks were asked to be made anew though nothing else has changed.
+    /// A counter that is incremented to recreate the tasks without any other change.
     pub force_update: u64,
-    /// Never two of its containers run at a time, whatever becomes of nodes and of the network between them.
+    /// Whether at most one container of the service may run at any time, even during node failures and network
+    /// partitions.
     pub singleton: bool,
 }
 
 impl ServiceSpec {
-    /// The name of this slot's container.
+    /// Returns the name of the container in `slot`.
     pub fn container_name_of(&self, slot: u32) -> String {
         match (&self.container_name, &self.container_prefix) {
             (Some(name), _) => name.clone(),
@@ -62,7 +62,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Whether containers made from `after` would differ from those made from this, or run elsewhere.
+    /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
+    /// node would differ.
     pub fn is_made_anew_by(&self, after: &Self) -> bool {
         self.container != after.container
             || self.network != after.network
@@ -72,24 +73,26 @@ impl ServiceSpec {
             || self.singleton != after.singleton
     }
 
-    /// Whether its tasks give way one after the other and leave a history, as Swarm's do.
+    /// Returns whether the service uses rolling updates and keeps a task history, as in Swarm.
     pub fn rolls(&self) -> bool {
         self.update.is_some()
     }
 
-    /// The name that other services of the stack use for it: the key in the stack, else the full name.
+    /// Returns the name by which other services in the stack refer to this one: its key, or its full name if it has no
+    /// stack.
     pub fn key(&self) -> &str {
         self.stack.as_ref().map_or(&self.name, |member| &member.key)
     }
 
-    /// Whether its containers run only as long as their node is heard by the managers. What belongs to one node runs nowhere else
-    /// anyway.
+    /// Returns whether the containers may run only while their node holds a lease from the managers. A pinned singleton
+    /// needs no lease, because it cannot run on another node.
     pub fn is_leased(&self) -> bool {
         self.singleton && self.placement.node.is_none()
     }
 
-    /// Why its tasks do not move to nodes that have less to do; `None`: they may. Only what can begin before the one that it replaces
-    /// ends is not missed, and only what keeps nothing on its node is the same elsewhere.
+    /// Returns the reason why the service cannot be rebalanced, or `None` if it can.
+    ///
+    /// A task can move without downtime only if its replacement can start first and it stores no data on its node.
     pub fn stays(&self) -> Option<&'static str> {
         let is_kept = |mount: &crate::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.driver_opts.is_empty());
         let is_fixed = |on: &crate::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
@@ -112,55 +115,56 @@ impl ServiceSpec {
         }
     }
 
-    /// The key of the service that the user declared: of a step, that of the service that it is a step of.
+    /// Returns the key of the service that the user declared. For a `pre_start` step, this is the service that owns the
+    /// step.
     pub fn owner(&self) -> &str {
         self.step_of.as_deref().unwrap_or_else(|| self.key())
     }
 }
 
-/// Membership in a stack.
+/// A service's membership in a stack or Compose project.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StackMember {
     /// Name of the stack or project.
     pub stack: String,
-    /// The key under `services:`.
+    /// The service's key under `services:`.
     pub key: String,
 }
 
-/// How many tasks, and for how long.
+/// The mode of a service, which determines how many tasks it has and whether they run to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceMode {
-    /// So many, kept running.
+    /// A fixed number of long-running tasks.
     Replicated {
         /// Number of slots.
         replicas: u32,
     },
-    /// One on every node that fits, kept running.
+    /// One long-running task on every eligible node.
     Global,
-    /// So many, each run until it succeeds.
+    /// A fixed number of tasks, each run until it succeeds.
     ReplicatedJob {
-        /// How many at a time.
+        /// The maximum number of tasks that run concurrently.
         max_concurrent: u32,
-        /// How many in all.
+        /// The total number of tasks that must succeed.
         total_completions: u32,
     },
-    /// One on every node that fits, each run until it succeeds.
+    /// One task on every eligible node, each run until it succeeds.
     GlobalJob,
 }
 
 impl ServiceMode {
-    /// Whether its tasks end when their work is done.
+    /// Returns whether the tasks run to completion.
     pub fn is_job(self) -> bool {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
 
-    /// Whether every node that fits has a task.
+    /// Returns whether the service has a task on every eligible node.
     pub fn is_global(self) -> bool {
         matches!(self, Self::Global | Self::GlobalJob)
     }
 
-    /// How many slots there are; `None` where nodes take their place.
+    /// Returns the number of slots, or `None` for the global modes, which have one task per node.
     pub fn slots(self) -> Option<u32> {
         match self {
             Self::Replicated { replicas } => Some(replicas),
@@ -169,7 +173,7 @@ impl ServiceMode {
         }
     }
 
-    /// Docker's word.
+    /// Returns Docker's name for the mode.
     pub fn word(self) -> &'static str {
         match self {
             Self::Replicated { .. } => "replicated",
@@ -186,112 +190,109 @@ impl Default for ServiceMode {
     }
 }
 
-/// What a service name resolves to.
+/// The way in which DNS resolves a service name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
-    /// One virtual address, balanced in the kernel.
+    /// The name resolves to one VIP, which is load-balanced in the kernel.
     #[default]
     Vip,
-    /// The addresses of all tasks.
+    /// The name resolves to the addresses of all tasks (DNS round-robin).
     Dnsrr,
 }
 
-/// Which task a new connection to a service goes to, at its virtual addresses and at its published ports.
+/// The policy that selects a task for a new connection to a service's VIPs or published ports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancing {
-    /// All connections of a client's address go to the same one, as long as the same tasks serve.
+    /// Route all connections from one client address to the same task, as long as the set of backends is unchanged.
     pub affinity: bool,
-    /// Those of the node where the connection begins or enters, as long as it has one that serves.
+    /// Prefer tasks on the node where the connection originates or enters the cluster, if that node has an available
+    /// backend.
     pub local_first: bool,
 }
 
-/// A condition on another service of the stack.
+/// A dependency on another service in the stack (`depends_on`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dependency {
-    /// What must have happened there.
+    /// The condition that the other service must meet.
     pub condition: DependencyCondition,
-    /// Restart this service when Orca recreates or restarts the other.
+    /// Restart this service when Orca recreates or restarts the dependency.
     pub restart: bool,
-    /// `false`: go on with a warning when the other is missing or has failed.
+    /// If `false`, a missing or failed dependency only causes a warning.
     pub required: bool,
 }
 
-/// What a dependency waits for.
+/// The condition that a `depends_on` entry waits for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DependencyCondition {
-    /// Its containers run.
+    /// The dependency's containers are running.
     #[default]
     ServiceStarted,
-    /// Its containers pass their health checks.
+    /// The dependency's containers are healthy.
     ServiceHealthy,
-    /// Its containers have ended with code 0.
+    /// The dependency's containers have exited with code 0.
     ServiceCompletedSuccessfully,
 }
 
-/// A secret as the user gives it.
+/// The user-specified name, labels and payload of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretSpec {
-    /// Unique in the cluster.
+    /// The name, unique in the cluster.
     pub name: String,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// The stack it belongs to.
+    /// The stack that the secret belongs to.
     pub stack: Option<String>,
-    /// The content.
     pub data: SecretData,
-    /// It is a template, filled in for each task (`template_driver: golang`).
+    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
     #[serde(default)]
     pub template: bool,
 }
 
-/// A config as the user gives it.
+/// The user-specified name, labels and payload of a config.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigSpec {
-    /// Unique in the cluster.
+    /// The name, unique in the cluster.
     pub name: String,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// The stack it belongs to.
+    /// The stack that the config belongs to.
     pub stack: Option<String>,
-    /// The content.
     pub data: Vec<u8>,
-    /// It is a template, filled in for each task (`template_driver: golang`).
+    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
     #[serde(default)]
     pub template: bool,
 }
 
 impl SecretSpec {
-    /// Most bytes that one holds (Docker's limit).
+    /// The maximum payload size in bytes, as in Docker.
     pub const LIMIT: usize = 500 * 1024;
 
-    /// Bytes that it holds.
+    /// Returns the payload size in bytes.
     pub fn size(&self) -> usize {
         self.data.reveal().len()
     }
 }
 
 impl ConfigSpec {
-    /// Most bytes that one holds (Docker's limit).
+    /// The maximum payload size in bytes, as in Docker.
     pub const LIMIT: usize = 1000 * 1024;
 
-    /// Bytes that it holds.
+    /// Returns the payload size in bytes.
     pub fn size(&self) -> usize {
         self.data.len()
     }
 }
 
-/// What a Compose file declares, in the words of the model. Only what is enabled is in it.
+/// The contents of a Compose file, translated to model types. Only enabled services are included.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stack {
     /// The project's name.
     pub name: String,
-    /// Services, in an order in which dependencies come first.
+    /// The services, sorted so that dependencies come first.
     pub services: Vec<ServiceSpec>,
-    /// Networks that the services use, but for external ones.
+    /// The networks that the services use, excluding external networks.
     pub networks: Vec<NetworkSpec>,
-    /// Names of networks that must exist already.
+    /// The names of networks that must already exist.
     pub external_networks: Vec<String>,
     /// Secrets that the services use.
     pub secrets: Vec<SecretSpec>,

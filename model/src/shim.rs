@@ -1,12 +1,13 @@
-//! What an agent and a shim say to each other: the files in a bundle directory and the messages on its socket.
+//! The protocol between the agent and a shim: the files in a bundle directory and the messages on its socket.
 //!
 //! The agent writes [`CONFIG_FILE`] (an OCI runtime config) and [`SPEC_FILE`] (a [`ShimSpec`]) into a directory and
-//! executes `orca shim --bundle DIR`. The shim prints one line of JSON, a [`Report`], on its standard output and closes
-//! it; afterwards the two talk over [`SOCKET_FILE`] in [`frame`]s. When the container is over, the shim leaves an
-//! [`ExitRecord`] in [`EXIT_FILE`], or a [`Failure`] in [`ERROR_FILE`] if it never ran.
+//! executes `orca shim --bundle DIR`. The shim prints a [`Report`] as one line of JSON on its standard output and
+//! closes it. The two then exchange [`frame`]s over [`SOCKET_FILE`]. When the container exits, the shim writes an
+//! [`ExitRecord`] to [`EXIT_FILE`]. If the container never ran, it writes a [`Failure`] to [`ERROR_FILE`].
 //!
-//! Everything here is frozen per release: a daemon must be able to drive the shims that its predecessor started.
-//! Fields are only ever added, with a default; a change that an older reader would misread raises the version.
+//! These formats are frozen per release, because a daemon must be able to control shims that the previous version
+//! started. Fields may only be added, with a default. A change that an older reader would misinterpret requires a new
+//! version.
 
 mod lease;
 mod messages;
@@ -25,146 +26,150 @@ pub use lease::{Lease, lease_text, parse_lease};
 pub use messages::*;
 pub use users::{IdMap, IdRange, StagedBind, Users};
 
-/// Version of [`ShimSpec`], [`ExitRecord`] and [`Failure`] that this build writes and the newest that it reads.
+/// The version of [`ShimSpec`], [`ExitRecord`] and [`Failure`] that this build writes, and the newest version that it
+/// reads.
 pub const SPEC_VERSION: u32 = 1;
-/// Version of the socket protocol, said in [`Request::Hello`].
+/// The version of the socket protocol, sent in [`Request::Hello`].
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The OCI runtime configuration, written by the agent.
 pub const CONFIG_FILE: &str = "config.json";
 /// The [`ShimSpec`], written by the agent.
 pub const SPEC_FILE: &str = "shim.json";
-/// The shim's unix stream socket (mode 0600). Its full path may exceed the 107 bytes that `sockaddr_un` holds: connect
-/// through `/proc/self/fd/N/shim.sock`, N being an open descriptor of the bundle directory.
+/// The shim's Unix stream socket (mode 0600). Its full path may exceed the 107 bytes of `sockaddr_un`, so connect
+/// through `/proc/self/fd/N/shim.sock`, where `N` is an open descriptor of the bundle directory.
 pub const SOCKET_FILE: &str = "shim.sock";
-/// The [`ExitRecord`], written durably by the shim, or by `orca shim --cleanup` when a shim died without one.
+/// The [`ExitRecord`], written durably by the shim, or by `orca shim --cleanup` if the shim died before writing it.
 pub const EXIT_FILE: &str = "exit.json";
 /// The [`Failure`] of a container that could not be created or started.
 pub const ERROR_FILE: &str = "error.json";
-/// The shim's own complaints; present only if there were any.
+/// The shim's error log. The file exists only if the shim logged something.
 pub const SHIM_LOG_FILE: &str = "shim.log";
-/// Locked (fcntl) by a living shim; `--cleanup` refuses to touch a bundle whose lock is held.
+/// The file that a running shim locks with fcntl(2). `--cleanup` does not touch a bundle whose lock is held.
 pub const LOCK_FILE: &str = "shim.lock";
 
-/// What a shim must know besides the OCI configuration.
+/// The shim's configuration, in addition to the OCI runtime configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShimSpec {
-    /// [`SPEC_VERSION`] of the writer.
+    /// The [`SPEC_VERSION`] of the writer.
     pub version: u32,
-    /// 64 hexadecimal digits.
+    /// The container id, as 64 hexadecimal digits.
     pub container_id: String,
-    /// Counts the runs of one container on its node; echoed in the exit record so that a stale record is recognised.
+    /// A counter of the container's runs on this node. The exit record repeats it, so that a stale record can be
+    /// detected.
     pub run_generation: u64,
-    /// The layers to mount at `root.path` of the OCI configuration. `None`: something is mounted there already.
+    /// The layers to mount at `root.path` of the OCI configuration. `None` if the rootfs is already mounted.
     pub snapshot: Option<Snapshot>,
-    /// Where output goes.
     pub log: LogConfig,
-    /// Cgroup path below each hierarchy's root, for example `/orca-NODE/CONTAINER`. Must equal `linux.cgroupsPath`, have
-    /// at least two components (or one that is not a hierarchy's root) and never be empty.
+    /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`. It must equal
+    /// `linux.cgroupsPath`, must not be empty, and must have at least two components (or one that is not the root of a
+    /// hierarchy).
     pub cgroup: PathBuf,
-    /// Whether the container's first process gets a pseudo-terminal; must equal `process.terminal`.
+    /// Whether the container's init process gets a pseudo-terminal. Must equal `process.terminal`.
     #[serde(default)]
     pub terminal: bool,
-    /// The terminal's first size.
+    /// The initial size of the terminal.
     #[serde(default)]
     pub terminal_size: Option<TerminalSize>,
-    /// What standard input is.
     #[serde(default)]
     pub stdin: StdinMode,
-    /// The runtime's scratch directory, on a tmpfs if possible; made and removed by the shim. A relative path is taken
-    /// from the bundle directory.
+    /// The runtime's state directory, preferably on a tmpfs. The shim creates and removes it. A relative path is
+    /// resolved against the bundle directory.
     pub state_dir: PathBuf,
     /// Start the process right after creating it, instead of waiting for [`Request::Start`].
     #[serde(default)]
     pub start_immediately: bool,
-    /// The groups of `--group-add` and of devices. An exec as another user has them too, as in Docker.
+    /// Supplementary groups from `--group-add` and from devices. As in Docker, they also apply to an exec as another
+    /// user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub group_add: Vec<u32>,
-    /// Make `process.cwd` in the container's file system if it isn't there, as Docker does.
+    /// Create `process.cwd` in the container's filesystem if it does not exist, as Docker does.
     #[serde(default)]
     pub create_cwd: bool,
-    /// The program that makes the container, with OCI's command line; `None`: the runtime that is built in.
+    /// The path of an external OCI runtime binary. `None` uses the built-in runtime.
     #[serde(default)]
     pub runtime: Option<PathBuf>,
-    /// The /dev/shm of another container, to be put where a mount of the configuration finds it.
+    /// The `/dev/shm` of another container, which the shim mounts at a path that the OCI configuration references.
     #[serde(default)]
     pub shared_shm: Option<SharedShm>,
-    /// The users of the container; `None`: the host's.
+    /// The container's user namespace. `None` uses the host's user namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<Users>,
-    /// Mounted directories in which the namespaces of all containers are bound. The shim unmounts them for itself, but for
-    /// what this container joins: a thousand neighbours would be a thousand mounts to copy and to read.
+    /// The mounted directories that hold the bind-mounted namespaces of all containers. The shim unmounts them in its
+    /// mount namespace, except for the namespaces that this container joins. Otherwise a thousand containers would mean
+    /// a thousand mounts to copy and parse.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespace_dirs: Vec<PathBuf>,
-    /// The processes by which this container joins namespaces of others: `/proc/PID/ns/…` in the configuration.
+    /// The processes whose namespaces this container joins through `/proc/PID/ns/…` paths in the OCI configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub donors: Vec<Donor>,
-    /// What the container may run by; `None`: whatever happens.
+    /// The lease that the container needs in order to run. With `None`, it runs unconditionally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
 }
 
-/// The first process of a container whose namespaces another one joins.
+/// The init process of a container whose namespaces another container joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Donor {
-    /// As the host numbers it.
+    /// The PID in the host's PID namespace.
     pub pid: i32,
-    /// Whose it is: a number may be another process's by the time that it is used.
+    /// The container that the process must belong to. It guards against PID reuse.
     pub container_id: String,
 }
 
-/// Another container's /dev/shm.
+/// The `/dev/shm` of another container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedShm {
-    /// The first process of that container.
+    /// The host PID of the other container's init process.
     pub pid: i32,
-    /// Where it is mounted, in the shim's own mount namespace.
+    /// The mount point in the shim's mount namespace.
     pub target: PathBuf,
 }
 
 /// An overlayfs mount: read-only layers below one writable directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Read-only layers, the topmost first. At least one, at most 500 (the kernel's limit).
+    /// The read-only layers, topmost first. There must be at least 1 and at most 500 (the kernel's limit).
     pub lower: Vec<PathBuf>,
     /// The container's writable layer.
     pub upper: PathBuf,
-    /// overlayfs' scratch directory, on the file system of `upper`.
+    /// The overlayfs work directory, on the same filesystem as `upper`.
     pub work: PathBuf,
-    /// The writable layer goes with the container, so nothing of it need reach the disk.
+    /// Whether the writable layer is removed with the container, and so never needs to be synced to disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub volatile: bool,
 }
 
-/// Where a container's output is kept.
+/// The shim's configuration for storing and forwarding a container's output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogConfig {
-    /// How it is kept.
     pub driver: LogDriver,
-    /// The current file; older ones get `.1`, `.2`, … appended, the newest being `.1`. Ignored by [`LogDriver::None`].
+    /// The current log file. Rotated files get the suffixes `.1` (the newest), `.2` and so on. Ignored by
+    /// [`LogDriver::None`].
     pub path: PathBuf,
-    /// Bytes after which a file is rotated; 0 never rotates.
+    /// The size in bytes at which a file is rotated. 0 disables rotation.
     #[serde(default)]
     pub max_size: u64,
-    /// Files kept, the current one included; 0 and 1 both keep only the current one.
+    /// The number of files to keep, including the current one. 0 is treated as 1.
     #[serde(default)]
     pub max_files: u32,
-    /// Compress full files (gzip): `.1.gz`.
+    /// Compress rotated files with gzip (`.1.gz`).
     #[serde(default)]
     pub compress: bool,
-    /// Written with each line.
+    /// Attributes that are written with each line.
     #[serde(default)]
     pub attrs: BTreeMap<String, String>,
-    /// Where each line is sent as well.
+    /// An additional destination for each line.
     #[serde(default)]
     pub remote: Option<RemoteLog>,
-    /// Bytes that may wait to be sent before lines are dropped. `None`: the container waits, but not for ever.
+    /// The size in bytes of the send buffer, beyond which lines are dropped. With `None`, the container blocks for a
+    /// limited time instead.
     #[serde(default)]
     pub buffer: Option<u64>,
 }
 
 impl LogConfig {
-    /// One file that is never rotated.
+    /// Returns a configuration that writes one `json-file` log without rotation.
     #[must_use]
     pub fn plain(path: PathBuf) -> Self {
         Self {
@@ -180,124 +185,120 @@ impl LogConfig {
     }
 }
 
-/// Where lines are sent.
+/// An external destination for log lines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemoteLog {
-    /// systemd's journal.
+    /// The systemd journal.
     Journald {
-        /// Its socket.
+        /// The path of the journald socket.
         socket: PathBuf,
-        /// Fields of each entry.
+        /// Fields that are added to each journal entry.
         fields: BTreeMap<String, String>,
     },
     /// A syslog server.
     Syslog(SyslogConfig),
 }
 
-/// A syslog server, and what messages to it say.
+/// A syslog server and the format of the messages sent to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogConfig {
-    /// Where it listens.
     pub address: SyslogAddress,
-    /// The facility's number.
+    /// The syslog facility number.
     pub facility: u8,
-    /// How messages are written.
     pub format: SyslogFormat,
-    /// What they are from.
+    /// The tag that identifies the source of the messages.
     pub tag: String,
-    /// The host that they are from.
+    /// The hostname to put in the messages.
     pub hostname: String,
-    /// For [`SyslogAddress::Tls`].
+    /// The TLS settings, used with [`SyslogAddress::Tls`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SyslogTls>,
 }
 
-/// Whom to trust on the way to a syslog server, and who one is there. The files are read by the shim.
+/// The TLS settings for a syslog server. The shim reads the referenced files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogTls {
-    /// The name in the server's certificate.
+    /// The name that the server's certificate must contain.
     pub server_name: String,
-    /// CAs; else the system's.
+    /// The CA file used to verify the server. `None` uses the system's CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// The client's certificate and key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<(PathBuf, PathBuf)>,
-    /// Any certificate will do.
+    /// Skip verification of the server's certificate.
     #[serde(default)]
     pub skip_verify: bool,
 }
 
-/// Docker's logging drivers that keep files.
+/// The Docker logging drivers that the shim uses for local files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogDriver {
-    /// One JSON object per line: `log`, `stream`, `time`.
+    /// One JSON object per line, with the keys `log`, `stream` and `time`.
     JsonFile,
-    /// Written as [`LogDriver::JsonFile`]; the agent gives it Docker's defaults for `local` (20 MB, 5 files, compressed).
+    /// The same format as [`LogDriver::JsonFile`]. The agent applies Docker's defaults for `local` (20 MB, 5 files,
+    /// compressed).
     Local,
-    /// Nothing is kept; attached clients still get the output.
+    /// Logs are discarded. Attached clients still receive the output.
     None,
 }
 
-/// What a process reads from.
+/// The source of a process's standard input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StdinMode {
     /// `/dev/null`.
     #[default]
     Null,
-    /// A pipe (or the terminal) that clients write to and that stays open until one sends [`Request::CloseStdin`].
+    /// A pipe (or the terminal) that clients write to. It stays open until a client sends [`Request::CloseStdin`].
     Open,
-    /// As `Open`, but closed when the first client that attached with `stdin` goes (Docker's `StdinOnce`).
+    /// Like `Open`, but closed when the first client that attached with `stdin` disconnects (Docker's `StdinOnce`).
     Once,
 }
 
 /// Size of a terminal in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TerminalSize {
-    /// Lines.
     pub rows: u16,
-    /// Characters per line.
     pub cols: u16,
 }
 
-/// The line that a shim prints on its standard output.
+/// The startup result, which a shim prints as one line on its standard output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "report", rename_all = "snake_case")]
 pub enum Report {
-    /// The container exists; [`Request::Start`] runs it.
+    /// The container was created. [`Request::Start`] starts it.
     Created {
-        /// Its first process, as the host numbers it.
+        /// The host PID of the container's init process.
         pid: i32,
     },
-    /// The container runs (`start_immediately`).
+    /// The container is running (`start_immediately`).
     Started {
-        /// Its first process, as the host numbers it.
+        /// The host PID of the container's init process.
         pid: i32,
-        /// When it was started, in nanoseconds since the epoch.
+        /// The start time in nanoseconds since the Unix epoch.
         started_at: u64,
     },
-    /// Nothing was made; the shim ends with [`ErrorClass::exit_code`].
+    /// The container could not be created. The shim exits with [`ErrorClass::exit_code`].
     Failed(Failure),
 }
 
-/// Why a request, or the whole container, could not be had.
+/// An error from a shim request or from creating the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// [`SPEC_VERSION`] of the writer.
+    /// The [`SPEC_VERSION`] of the writer.
     pub version: u32,
-    /// The run that failed.
+    /// The [`ShimSpec::run_generation`] of the run that failed.
     #[serde(default)]
     pub run_generation: u64,
-    /// What kind of failure it was.
     pub class: ErrorClass,
-    /// For the person who must act.
+    /// The error message for the user.
     pub message: String,
 }
 
-/// Kinds of failure that callers treat differently.
+/// The categories of shim errors that callers handle differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorClass {
@@ -307,21 +308,21 @@ pub enum ErrorClass {
     CommandNotExecutable,
     /// The working directory cannot be entered.
     BadWorkingDirectory,
-    /// The user or group is not in the container's own databases.
+    /// The user or group is not in the container's `/etc/passwd` or `/etc/group`.
     UnknownUser,
-    /// The bundle's files contradict each other or ask for what isn't supported.
+    /// The bundle's files are inconsistent or request an unsupported feature.
     InvalidBundle,
-    /// The message was malformed, too long or of an unknown version.
+    /// The message was malformed, was too long or had an unknown version.
     Protocol,
-    /// The request does not fit the container's state (for example exec in one that has ended).
+    /// The request is not valid in the container's current state, such as an exec in an exited container.
     WrongState,
-    /// The kernel or the runtime refused.
+    /// The kernel or the runtime returned an error.
     Runtime,
 }
 
 impl ErrorClass {
-    /// Docker's exit code of a CLI that met this failure: 127 not found, 126 not executable, else 125.
-    /// (docker run, "Exit status".)
+    /// Returns the exit code that the Docker CLI uses for this error: 127 if not found, 126 if not executable,
+    /// otherwise 125. See "Exit status" in the `docker run` reference.
     #[must_use]
     pub const fn exit_code(self) -> u8 {
         match self {
@@ -332,29 +333,29 @@ impl ErrorClass {
     }
 }
 
-/// How a container ended.
+/// The exit status of a container, as recorded by its shim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
-    /// [`SPEC_VERSION`] of the writer.
+    /// The [`SPEC_VERSION`] of the writer.
     pub version: u32,
-    /// [`ShimSpec::run_generation`] of the run that ended.
+    /// The [`ShimSpec::run_generation`] of the run that exited.
     pub run_generation: u64,
     /// The process's exit code, or 128 + `signal`.
     pub exit_code: u8,
-    /// The signal that ended the process, if one did.
+    /// The signal that terminated the process, if any.
     #[serde(default)]
     pub signal: Option<i32>,
-    /// Whether the kernel killed anything in the container's cgroup for want of memory.
+    /// Whether the OOM killer killed any process in the container's cgroup.
     #[serde(default)]
     pub oom_killed: bool,
-    /// Start of the process in nanoseconds since the epoch; 0 if unknown.
+    /// The start time in nanoseconds since the Unix epoch, or 0 if unknown.
     pub started_at: u64,
-    /// Its end in nanoseconds since the epoch.
+    /// The exit time in nanoseconds since the Unix epoch.
     pub finished_at: u64,
-    /// Lines that could not be written to the log (full disk).
+    /// The number of lines that could not be written to the log, for example because the disk was full.
     #[serde(default)]
     pub log_lines_lost: u64,
-    /// Set if the record isn't the shim's own observation, for example "shim died".
+    /// Set if the shim did not observe the exit itself, for example to "shim died".
     #[serde(default)]
     pub reason: Option<String>,
 }

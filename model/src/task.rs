@@ -1,4 +1,4 @@
-//! Tasks: one slot's assignment of one spec to one node.
+//! Tasks. A task assigns one version of a service's spec to one slot on one node.
 
 use std::sync::Arc;
 
@@ -6,44 +6,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Attachment, ContainerId, ContainerSpec, Health, Meta, NetworkMode, NodeId, ServiceId, TaskId, Timestamp};
 
-/// How far a task has come. It only moves forward; the numbers leave room and are those of SwarmKit's `TaskState`.
+/// The lifecycle state of a task. It only moves forward. The numbers are those of SwarmKit's `TaskState` and leave gaps
+/// for new states.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[repr(u16)]
 pub enum TaskState {
-    /// Made by an orchestrator.
+    /// An orchestrator has created the task.
     #[default]
     New = 0,
-    /// Waits for a node.
+    /// The task is waiting to be scheduled.
     Pending = 64,
     /// The scheduler has chosen a node.
     Assigned = 192,
-    /// The agent has it.
+    /// The agent has received the task.
     Accepted = 256,
-    /// Image, volumes, networks are being made ready.
+    /// The image, volumes and networks are being prepared.
     Preparing = 320,
-    /// Can start; waits for its desired state to be RUNNING.
+    /// The task can start, and is waiting for its desired state to become `Running`.
     Ready = 384,
     /// The process is being started.
     Starting = 448,
-    /// The container has been started; it may be between two runs of its restart policy, or stopped by a user.
+    /// The container has been started. It may currently be waiting for a restart, or stopped by a user.
     Running = 512,
-    /// Ended with code 0, and the restart policy lets it rest.
+    /// The container exited with code 0, and the restart policy does not restart it.
     Complete = 576,
-    /// Ended because Orca was asked to.
+    /// Orca stopped the task on request.
     Shutdown = 640,
-    /// Failed after STARTING, and the restart policy gives up.
+    /// The task failed after `Starting`, and the restart policy does not restart it.
     Failed = 704,
-    /// Failed before STARTING: it could not be carried out.
+    /// The task failed before `Starting`, because the node could not prepare it.
     Rejected = 768,
-    /// Only desired: end, then remove the container.
+    /// Only used as a desired state: stop the container, then remove it.
     Remove = 800,
-    /// Its node was gone for too long.
+    /// The task's node was down for too long.
     Orphaned = 832,
 }
 
 impl TaskState {
-    /// Every state in order.
+    /// All states, in ascending order.
     pub const ALL: [Self; 14] = [
         Self::New,
         Self::Pending,
@@ -61,12 +62,12 @@ impl TaskState {
         Self::Orphaned,
     ];
 
-    /// The state of this number.
+    /// Returns the state with this numeric value, if there is one.
     pub fn from_number(number: u16) -> Option<Self> {
         Self::ALL.into_iter().find(|state| *state as u16 == number)
     }
 
-    /// Whether nothing more happens to the task.
+    /// Returns whether the state is final.
     pub fn is_terminal(self) -> bool {
         self > Self::Running
     }
@@ -93,61 +94,59 @@ impl std::fmt::Display for TaskState {
     }
 }
 
-/// One slot's assignment of one spec to one node.
+/// The assignment of one version of a service's spec to one slot on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Its id.
     pub id: TaskId,
-    /// Version and times.
     pub meta: Meta,
-    /// The service that it is a task of.
     pub service: ServiceId,
-    /// Which of the service's replicas, from 1.
+    /// The replica number within the service, starting at 1.
     pub slot: u32,
-    /// Name of its container: `PROJECT-SERVICE-SLOT` for a Compose project.
+    /// The name of the task's container. In a Compose project it is `PROJECT-SERVICE-SLOT`.
     pub name: String,
-    /// The service's spec at the time the task was made, which most tasks of a service share.
+    /// The service's spec at the time the task was created. Most tasks of a service share it.
     pub spec: Arc<TaskSpec>,
-    /// The service's `spec_version` at that time.
+    /// The service's `spec_version` at the time the task was created.
     pub spec_version: u64,
-    /// Where; `None` until scheduled.
+    /// The assigned node. `None` until the task is scheduled.
     pub node: Option<NodeId>,
-    /// What the manager wants: READY, RUNNING, SHUTDOWN or REMOVE; it only moves forward.
+    /// The desired state, set by the manager: `Ready`, `Running`, `Shutdown` or `Remove`. It only moves forward.
     pub desired: TaskState,
-    /// What a user wants of the container while the task lives.
+    /// The user's stop, start and restart requests for the container during the task's lifetime.
     pub intent: RunIntent,
-    /// An ended task of the same slot and spec on the same node whose container this one takes over.
+    /// A terminated task with the same slot, spec and node, whose container this task reuses.
     pub continues: Option<TaskId>,
-    /// Its container's anonymous volumes stay on the node for the next container of the slot, and it takes over those that were
-    /// made for this or a later version of the service's spec. `None`: they go with the container.
+    /// If set, anonymous volumes stay on the node for the slot's next container, and this task reuses those created for
+    /// this `spec_version` or a later one. With `None`, they are removed with the container.
     pub volumes_since: Option<u64>,
-    /// How many tasks of this slot have come to nothing in a row before this one: a node has refused them, or their health check failed.
+    /// The number of consecutive earlier tasks in this slot that failed because a node rejected them or their health
+    /// check failed.
     pub tries: u32,
-    /// The only node that it may run on: it is of a service that has one task a node, and is no slot's.
+    /// For a task of a global service, the only node on which it may run. Such a task has no slot number.
     pub bound: Option<NodeId>,
-    /// It may run only while its node has a lease, and this is its fencing token: of two tasks of one service, the later one has the
-    /// greater number.
+    /// If set, the task may run only while its node holds a lease. A later task of the same service has a higher token.
     pub fence: Option<u64>,
-    /// What the agent reports.
+    /// The status that the agent last reported.
     pub status: TaskStatus,
 }
 
-/// What of a service a task stands for; at most one lasts there, beside the one that takes over from it.
+/// The position that a task fills in its service. A position has at most one live task, plus that task's replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Place {
-    /// One of the replicas.
+    /// A slot number of a replicated service.
     Slot(u32),
-    /// A node, of a service that has one task on each.
+    /// A node of a global service.
     Node(NodeId),
 }
 
 impl Task {
-    /// What of its service it stands for.
+    /// Returns the slot or node that the task fills in its service.
     pub fn place(&self) -> Place {
         self.bound.map_or(Place::Slot(self.slot), Place::Node)
     }
 
-    /// Whether it is to be there, running or having ended by itself.
+    /// Returns whether the desired state is `Running` or earlier. The container may still have exited without being
+    /// stopped.
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running
     }
@@ -158,66 +157,61 @@ impl Task {
     }
 }
 
-/// The frozen part of a service's spec.
+/// The part of a service's spec that is copied into a task and never changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskSpec {
-    /// What to run.
     pub container: ContainerSpec,
-    /// How it is connected.
     pub network: NetworkMode,
 }
 
-/// `stop`, `start` and `restart` of a task's container, which stays the same one.
+/// A user's `stop`, `start` and `restart` requests for a task's container. They do not replace the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunIntent {
-    /// A user has stopped it.
+    /// Whether a user has stopped the container.
     pub stopped: bool,
-    /// Counts `restart` commands; the agent restarts when it is above what it has carried out.
+    /// The number of `restart` requests. The agent restarts the container when this exceeds the number it has
+    /// performed.
     pub restarts: u64,
 }
 
-/// What an agent reports of a task.
+/// The status of a task, as reported by its agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskStatus {
-    /// How far it has come.
     pub state: TaskState,
-    /// Counts the reports of one task, so that an old one never overwrites a new one.
+    /// A per-task sequence number, so that an old report never overwrites a newer one.
     pub revision: u64,
-    /// When this was so.
+    /// The time of the report.
     pub at: Timestamp,
-    /// What is going on, in words: `pulling image`, `waiting for db to be healthy`.
+    /// A human-readable progress message, such as `pulling image` or `waiting for db to be healthy`.
     pub message: String,
-    /// What went wrong.
+    /// The error message, if the task encountered an error.
     pub error: Option<String>,
-    /// The container, once there is one.
+    /// The container's status, once the container exists.
     pub container: Option<ContainerStatus>,
 }
 
 /// The observed state of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerStatus {
-    /// Which container.
     pub id: ContainerId,
-    /// What it does.
     pub phase: ContainerPhase,
-    /// Process id on the node while it runs.
+    /// The host PID while the container is running.
     pub pid: Option<u32>,
-    /// Code of the last run, 128+n for a signal.
+    /// The exit code of the last run, or 128 + the signal number.
     pub exit_code: Option<i32>,
-    /// The kernel's OOM killer ended the last run.
+    /// Whether the OOM killer terminated the last run.
     pub oom_killed: bool,
-    /// What the health checks say.
     pub health: Health,
-    /// How often the restart policy has run it again.
+    /// The number of restarts performed by the restart policy.
     pub restart_count: u32,
-    /// The `restarts` of the intent that has been carried out.
+    /// The value of [`RunIntent::restarts`] that the agent has acted on.
     pub restarts_done: u64,
-    /// When the last run began.
+    /// The start time of the last run.
     pub started_at: Timestamp,
-    /// When the last run ended.
+    /// The exit time of the last run.
     pub finished_at: Timestamp,
-    /// Its networks and addresses.
+    /// The container's networks and addresses.
     pub attachments: Vec<Attachment>,
 }
 
@@ -225,20 +219,20 @@ pub struct ContainerStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ContainerPhase {
-    /// Made, never started.
+    /// The container was created but never started.
     #[default]
     Created,
-    /// Its process runs.
+    /// The container's process is running.
     Running,
-    /// Its process is frozen.
+    /// The container's processes are frozen.
     Paused,
-    /// Waits for its next run.
+    /// The container is waiting to be restarted.
     Restarting,
-    /// Ended.
+    /// The container's process has exited.
     Exited,
-    /// Being removed.
+    /// The container is being removed.
     Removing,
-    /// Could not be removed.
+    /// The container could not be removed.
     Dead,
 }
 
@@ -257,7 +251,7 @@ impl std::fmt::Display for ContainerPhase {
 }
 
 impl TaskStatus {
-    /// Whether traffic may go to the container: it runs, and its health check (if any) passes.
+    /// Returns whether the container may receive traffic: it is running, and it is healthy or has no health check.
     pub fn serves(&self) -> bool {
         self.state == TaskState::Running
             && self.container.as_ref().is_some_and(|container| {
@@ -265,7 +259,8 @@ impl TaskStatus {
             })
     }
 
-    /// Whether `next` may replace this report: later, and not further back.
+    /// Returns whether `next` may replace this status: its revision is newer, and the state does not move backward or
+    /// leave a terminal state.
     pub fn accepts(&self, next: &Self) -> bool {
         next.revision > self.revision && next.state >= self.state && !self.state.is_terminal()
             || self.state.is_terminal() && next.state == self.state && next.revision > self.revision

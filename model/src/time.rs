@@ -1,4 +1,5 @@
-//! Wall time, for display and records only: deadlines are durations against a monotonic clock that the shells hold.
+//! Wall-clock time, for display and records only. Deadlines are durations on a monotonic clock, which the I/O layers
+//! own.
 
 use std::time::Duration;
 
@@ -13,22 +14,23 @@ impl Timestamp {
     /// The zero time, which means that the event has not happened.
     pub const NEVER: Self = Self(0);
 
-    /// Whether the event has happened.
+    /// Returns whether the timestamp is not [`Self::NEVER`].
     pub const fn is_set(self) -> bool {
         self.0 != 0
     }
 
-    /// Time since `earlier`; zero when the clock was set back between the two.
+    /// Returns the time elapsed since `earlier`, or zero if the clock was set back in between.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// This time and `duration` more.
+    /// Returns this time plus `duration`, saturating on overflow.
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// So many seconds after the beginning of a day in UTC.
+    /// Returns the time `seconds` after midnight UTC on the given date.
+    ///
     /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `days_from_civil`.
     pub fn of_day(year: i64, month: i64, day: i64, seconds: i64) -> Self {
         let year = year - i64::from(month <= 2);
@@ -39,7 +41,7 @@ impl Timestamp {
         Self((days * 86_400 + seconds).saturating_mul(1_000_000_000))
     }
 
-    /// RFC 3339 in UTC with nine digits of fraction, as Docker's JSON has it.
+    /// Formats the time as RFC 3339 in UTC with nine fractional digits, as in Docker's JSON output.
     pub fn to_rfc3339(self) -> String {
         let seconds = self.0.div_euclid(1_000_000_000);
         let nanos = self.0.rem_euclid(1_000_000_000);
@@ -50,7 +52,8 @@ impl Timestamp {
     }
 }
 
-/// Year, month and day of a count of days since 1970-01-01 in the proleptic Gregorian calendar.
+/// Converts days since 1970-01-01 to a year, month and day in the proleptic Gregorian calendar.
+///
 /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`.
 fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;

@@ -17,8 +17,9 @@ pub struct ExecUser {
     pub uid: u32,
     /// Primary group id, at most [`MAX_ID`].
     pub gid: u32,
-    /// Supplementary groups: the primary group and, unless a group was named, the groups that list the user. The primary
-    /// group is included so that a setgid program cannot drop a group that files deny access to (CVE-2022-36109).
+    /// Supplementary groups: the primary group and, unless a group was named, the groups that list the user. The
+    /// primary group is included so that a setgid program cannot drop a group that files deny access to
+    /// (CVE-2022-36109).
     pub additional_gids: Vec<u32>,
 }
 
@@ -60,7 +61,8 @@ impl UserDatabase {
     /// A number always means that id, even if an entry has the number as its name. A uid without an entry has gid 0.
     ///
     /// # Errors
-    /// Returns [`UserError`] for a name without an entry, and for an id above [`MAX_ID`] in `spec` or in an entry it uses.
+    /// Returns [`UserError`] for a name without an entry, and for an id above [`MAX_ID`] in `spec` or in an entry it
+    /// uses.
     pub fn resolve(&self, spec: &str) -> Result<ExecUser, UserError> {
         self.find_user(spec).map_err(|reason| UserError { spec: spec.to_owned(), reason })
     }
@@ -129,7 +131,7 @@ impl UserDatabase {
     }
 }
 
-/// A number in the place of a user or group.
+/// A numeric user or group id, which may be out of range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Id {
     Valid(u32),

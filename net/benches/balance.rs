@@ -1,4 +1,5 @@
-//! What a thousand services with ten tasks each cost a node: one JSON line. Must run as root, in a network namespace of its own.
+//! Benchmarks applying a network plan of 1,000 services with ten tasks each, and prints the result as one JSON line.
+//! Must run as root in a separate network namespace.
 //!
 //! `unshare --net cargo bench -p net --bench balance`
 #![allow(clippy::unwrap_used)]
@@ -13,7 +14,7 @@ use net::plan::{NetworkPlan, NodeKey, NodePlan, SubnetPlan, VipPlan};
 const SERVICES: u32 = 1_000;
 const BACKENDS: u32 = 10;
 const ROUNDS: u32 = 20;
-/// Kernel time of one change, time of a thousand at once, and memory, at most.
+/// Upper limits for the kernel time of one change, the time of 1,000 changes in one batch, and memory use.
 const TARGET_KERNEL_MS: u32 = 20;
 const TARGET_BURST_MS: u32 = 300;
 const TARGET_MIB: u32 = 50;
@@ -43,18 +44,18 @@ fn plan() -> NodePlan {
     NodePlan { networks: vec![network], vips, ..NodePlan::empty(NodeKey::of(NodeId::from_random(1))) }
 }
 
-/// Has a task of a service run elsewhere.
+/// Changes the address of one backend of a service, as if its task had been rescheduled.
 fn move_task(plan: &mut NodePlan, service: u32, round: u32) {
     plan.vips[service as usize].backends[0] = address(0x8000 + service * 16 + round % 16).into();
 }
 
-/// Processor time that this process has spent in the kernel (getrusage(2)).
+/// Returns the CPU time that this process has spent in the kernel (getrusage(2)).
 fn kernel_time() -> Duration {
     let time = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).unwrap().system_time();
     Duration::new(time.tv_sec() as u64, time.tv_usec() as u32 * 1000)
 }
 
-/// Bytes of a field of proc_pid_status(5).
+/// Returns a memory field of proc_pid_status(5), in bytes.
 fn memory(field: &str) -> u64 {
     let text = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = text.lines().find(|line| line.starts_with(field)).unwrap();

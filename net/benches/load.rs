@@ -1,11 +1,12 @@
-//! Makes traffic for `make bench-net`, from inside the network namespaces that it is started in.
+//! Load generator for `make bench-net`. It runs in the network namespace in which it is started.
 //!
-//! - `load answer PORT`: takes TCP connections and ends them at once;
-//! - `load connect ADDRESS:PORT SECONDS`: opens connections one after the other; how many a second;
-//! - `load ask SERVER:PORT NAME IN-FLIGHT SECONDS`: as many questions for a name's address as are answered, so many at a time;
-//! - `load ask SERVER:PORT NAME RATE/s SECONDS`: so many a second, whatever is answered.
+//! - `load answer PORT`: accepts TCP connections and closes them immediately.
+//! - `load connect ADDRESS:PORT SECONDS`: opens connections sequentially and reports connections per second.
+//! - `load ask SERVER:PORT NAME IN-FLIGHT SECONDS`: sends DNS A queries as fast as possible, with `IN-FLIGHT` queries
+//!   outstanding.
+//! - `load ask SERVER:PORT NAME RATE/s SECONDS`: sends DNS A queries at a fixed rate, without waiting for responses.
 //!
-//! What it finds is one JSON line.
+//! The result is printed as one JSON line.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{ErrorKind, Read};
@@ -33,7 +34,7 @@ fn connect(to: SocketAddr, time: Duration) {
     println!("{}", serde_json::json!({ "per_s": f64::from(count) / begin.elapsed().as_secs_f64() }));
 }
 
-/// A question for an address, with a number to know its answer by.
+/// Encodes a DNS A query for `name` with the given message ID.
 fn question(name: &str, number: u16) -> Vec<u8> {
     let mut bytes = number.to_be_bytes().to_vec();
     bytes.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
@@ -50,7 +51,7 @@ enum Pace {
     PerSecond(f64),
 }
 
-/// Questions that wait for an answer, by number.
+/// A DNS client that tracks outstanding queries by message ID and records their latencies.
 struct Asker<'a> {
     socket: UdpSocket,
     name: &'a str,
@@ -68,7 +69,7 @@ impl Asker<'_> {
         self.socket.send(&question(self.name, self.next)).unwrap();
     }
 
-    /// Takes what has come.
+    /// Reads all pending responses without blocking.
     fn hear(&mut self) {
         let mut buffer = [0; 1500];
         loop {

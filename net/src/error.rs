@@ -1,4 +1,4 @@
-//! The crate's one error type.
+//! The error type of this crate.
 
 use std::io;
 use std::net::IpAddr;
@@ -6,139 +6,121 @@ use std::path::PathBuf;
 
 use model::{IpSubnet, NetworkId};
 
-/// What can go wrong with a node's network.
+/// An error in a node's networking.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A netlink socket could not be opened or used.
+    /// A socket operation, or a related setup step, failed.
     #[error("cannot use a netlink socket ({step}): {source}")]
     Socket {
-        /// What was tried.
+        /// The operation that failed, including its object, such as "open a netlink socket".
         step: &'static str,
-        /// The kernel's reason.
         source: io::Error,
     },
-    /// The kernel refused a message.
+    /// The kernel rejected a netlink request.
     #[error("the kernel refused to {what}: {source}{detail}")]
     Refused {
-        /// The message, in words.
+        /// A description of the request, such as "create bridge br0".
         what: String,
-        /// The errno.
+        /// The errno that the kernel returned.
         source: io::Error,
-        /// The kernel's extended explanation with a leading separator, or nothing.
+        /// The kernel's extended ACK message with a leading separator, or an empty string.
         detail: String,
     },
-    /// A netlink answer was cut short or malformed.
+    /// A netlink response, or other data from the kernel, was truncated or malformed.
     #[error("the kernel's answer about {what} is malformed")]
     Malformed {
-        /// What was asked.
+        /// The object that was requested.
         what: &'static str,
     },
-    /// A network namespace could not be made, entered or removed.
+    /// A network namespace could not be created, entered or removed.
     #[error("cannot {step} network namespace {}: {source}", path.display())]
     Netns {
-        /// What was tried.
+        /// The operation that failed, such as "create" or "enter".
         step: &'static str,
-        /// Where it is bound.
+        /// The file that the namespace is bind-mounted on.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
     /// A file could not be read or written.
     #[error("cannot {step} {}: {source}", path.display())]
     File {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         step: &'static str,
-        /// Which file.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// A device that should be there is not.
+    /// A required network interface does not exist.
     #[error("network device {name} does not exist")]
-    NoDevice {
-        /// Its name.
-        name: String,
-    },
-    /// Somebody else has a route to the same addresses.
+    NoDevice { name: String },
+    /// The host already has a route to the same subnet that Orca did not create.
     #[error("the host reaches {subnet} by device {device} already: that route is not Orca's, and stays")]
     RouteTaken {
-        /// Which addresses.
         subnet: IpSubnet,
-        /// By which device.
+        /// The interface of the existing route.
         device: String,
     },
-    /// An address of a family that its network does not have.
+    /// An address belongs to an IP family for which its network has no subnet.
     #[error("{what} has address {address}, and its network no subnet of that family")]
     OtherFamily {
-        /// Whose address.
+        /// A description of the owner of the address.
         what: String,
-        /// The address.
         address: IpAddr,
     },
-    /// The host has IPv6 switched off.
+    /// IPv6 is disabled on the host.
     #[error(
         "this host has IPv6 off, which a network with an IPv6 subnet needs: set net.ipv6.conf.all.disable_ipv6 and \
          net.ipv6.conf.default.disable_ipv6 to 0, or boot without ipv6.disable=1"
     )]
     NoIpv6,
-    /// An address lies outside its network.
+    /// An address is not a usable address of its network's subnet.
     #[error("address {address} of {what} is not a usable address of subnet {subnet}")]
     AddressOutside {
-        /// The address.
         address: IpAddr,
-        /// Whose it is.
+        /// A description of the owner of the address.
         what: String,
-        /// Where it should lie.
         subnet: IpSubnet,
     },
-    /// Two things of a plan claim the same name, address or range.
+    /// Two items of a plan use the same name, address or range.
     #[error("{what} is claimed by both {first} and {second}")]
     Conflict {
-        /// The thing claimed.
+        /// The name, address or range in conflict.
         what: String,
-        /// One owner.
+        /// A description of the first owner.
         first: String,
-        /// The other.
+        /// A description of the second owner.
         second: String,
     },
-    /// A plan names a network that it does not contain.
+    /// A plan refers to a network that it does not contain.
     #[error("{what} refers to network {network}, which the plan does not contain")]
     UnknownNetwork {
-        /// Who refers.
+        /// A description of the item that refers to the network.
         what: String,
-        /// To what.
         network: NetworkId,
     },
-    /// What a container's device on a network cannot be told.
+    /// The options of a container's network endpoint are invalid.
     #[error("container {container}: {reason}")]
     Endpoint {
-        /// The beginning of its id.
+        /// The short container ID.
         container: String,
-        /// In words.
         reason: String,
     },
-    /// An interface name the kernel would refuse.
+    /// An interface name is invalid.
     #[error("{name:?} is no interface name: expected 1 to 15 letters, digits, '-', '_' or '.'")]
-    InterfaceName {
-        /// The name.
-        name: String,
-    },
-    /// More backends than there are slots.
+    InterfaceName { name: String },
+    /// A load balancer has more backends than its table has slots.
     #[error("{what} has {count} backends; at most {limit} are supported")]
     TooManyBackends {
-        /// The balancer.
+        /// A description of the load balancer.
         what: String,
-        /// How many it has.
         count: usize,
-        /// How many it may have.
         limit: usize,
     },
-    /// A published port leads to an address of no network.
+    /// A published port forwards to an address outside all networks of the plan.
     #[error("{what} leads to {address}, which lies in no network of the plan")]
     BackendOutside {
-        /// The port.
+        /// A description of the published port.
         what: String,
-        /// The backend.
+        /// The address of the backend.
         address: IpAddr,
     },
     /// The published port is zero.
@@ -147,89 +129,72 @@ pub enum Error {
     /// netd could not be reached or started.
     #[error("cannot {step} netd at {}: {source}", path.display())]
     NetdUnreachable {
-        /// What was tried.
+        /// The operation that failed, such as "start" or "connect to".
         step: &'static str,
-        /// Its socket.
+        /// The path of netd's Unix socket.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// netd speaks another version.
+    /// netd uses a different protocol version.
     #[error("netd speaks protocol version {theirs}, this daemon {ours}: restart netd with `orca netd --takeover`")]
     NetdVersion {
-        /// The peer's.
+        /// The protocol version of the other process.
         theirs: u32,
-        /// This program's.
+        /// The protocol version of this process.
         ours: u32,
     },
-    /// A frame of the netd protocol was too long or no message.
+    /// A netd protocol frame was too long, invalid or unexpected.
     #[error("malformed netd message: {reason}")]
-    NetdMessage {
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A published port is taken.
+    NetdMessage { reason: String },
+    /// A published port is already in use.
     #[error(
         "port {port}/{protocol} on {address} is already in use{owner}; choose another published port or stop its owner"
     )]
     PortInUse {
-        /// The port.
         port: u16,
-        /// tcp or udp.
         protocol: model::Protocol,
-        /// Where it was to be bound.
+        /// The host address on which the port was to be bound.
         address: IpAddr,
-        /// " by PROGRAM (pid N)", or nothing when it cannot be told.
+        /// `" by PROGRAM (pid N)"`, or an empty string if the owner is unknown.
         owner: String,
     },
-    /// Its process has too many files open.
+    /// netd has reached its limit of open files and cannot reserve another port.
     #[error(
         "cannot reserve port {port}/{protocol}: `orca netd` has the {limit} files open that it may (one a port, two for TCP on all \
          addresses): publish fewer ports, or raise the daemon's limit (LimitNOFILE of its unit)"
     )]
     TooManyPorts {
-        /// The port.
         port: u16,
-        /// tcp or udp.
         protocol: model::Protocol,
-        /// How many it may have.
+        /// The maximum number of open files.
         limit: u64,
     },
-    /// A published port could not be bound for another reason.
+    /// A published port could not be bound, for a reason other than a conflict or the open file limit.
     #[error("cannot reserve port {port}/{protocol} on {address}: {source}")]
     PortBind {
-        /// The port.
         port: u16,
-        /// tcp or udp.
         protocol: model::Protocol,
-        /// Where it was to be bound.
+        /// The host address on which the port was to be bound.
         address: IpAddr,
-        /// Why not.
         source: io::Error,
     },
-    /// This node's end of the network between nodes cannot be set up.
+    /// This node's WireGuard endpoint could not be set up.
     #[error("cannot {step} the network between nodes: {source}")]
     Mesh {
-        /// What was tried.
+        /// The operation that failed, such as "open a socket for".
         step: &'static str,
-        /// Why not.
         source: io::Error,
     },
-    /// Its port is taken.
+    /// The UDP port of the WireGuard mesh could not be bound.
     #[error(
         "cannot listen at UDP port {port} for the network between nodes ({source}): stop who has it, or choose another for the \
          cluster with `orca swarm init --data-path-port`"
     )]
-    MeshPort {
-        /// The port.
-        port: u16,
-        /// Why not.
-        source: io::Error,
-    },
-    /// A helper thread could not be started or ended by a panic.
+    MeshPort { port: u16, source: io::Error },
+    /// A helper thread could not be started, or panicked.
     #[error("cannot run a thread inside network namespace {}", path.display())]
     Thread {
-        /// The namespace.
+        /// The path of the network namespace.
         path: PathBuf,
     },
 }

@@ -1,30 +1,30 @@
-//! A node's network: devices, routes, packet filter, names and published ports.
+//! Networking for one node: interfaces, routes, nftables rules, DNS and published ports.
 //!
-//! Unless a network asks for a bridge device or macvlan, an attachment is a veth pair whose host side carries a route an
-//! address; nftables, a table a family, decide who meets whom, balance virtual addresses and published ports, and hide
-//! containers behind the node's address. No packet passes through user space, but for ports that nftables cannot lead.
+//! Unless a network uses a Linux bridge or macvlan, each attachment is a veth pair with one host route per container
+//! address. One nftables table per address family isolates networks, load-balances VIPs and published ports, and
+//! masquerades outgoing traffic. Packets pass through userspace only for ports that nftables cannot forward.
 //!
-//! Pure rooms, which decide:
-//! - [`plan`]: what the node's network should be ([`plan::NodePlan`]), what is missing from the kernel
-//!   ([`plan::diff`]), and how backends fill balancing slots ([`plan::slots`]);
-//! - [`ruleset`]: the nftables table of a plan, as a value with a text form; which flows are stale;
-//! - [`resolve`]: what a name means to the container that asks;
-//! - [`peers`]: the other nodes, and who has which address.
+//! Pure modules, which make the decisions:
+//! - [`plan`]: the desired state of the node's network ([`plan::NodePlan`]), its difference from the kernel state
+//!   ([`plan::diff`]), and the assignment of backends to load-balancer slots ([`plan::slots`]).
+//! - [`ruleset`]: the nftables table for a plan, as a value with a text form, and the detection of stale conntrack
+//!   entries.
+//! - [`resolve`]: DNS name resolution from the point of view of one container.
+//! - [`peers`]: the other nodes and the addresses that each one owns.
 //!
-//! Shells, which act:
-//! - [`netlink`]: network namespaces, devices, addresses and routes over rtnetlink;
-//! - [`nft`]: encodes a ruleset for nf_tables and swaps it in one transaction; cuts flows of the connection table;
-//! - [`dns`]: the server at 127.0.0.11 inside each container's namespace, and its forwarder;
-//! - [`netd`]: the long-lived process that holds DNS sockets and reserved ports while daemons come and go, its
-//!   protocol and its client;
-//! - [`mesh`]: the encrypted network between nodes, as netd carries it;
-//! - [`probe`]: packets that find out how far one comes;
-//! - [`Network`]: the whole, for the agent: apply a plan, take everything down.
+//! Modules that perform I/O:
+//! - [`netlink`]: manages network namespaces, interfaces, addresses and routes over rtnetlink.
+//! - [`nft`]: encodes a ruleset for nf_tables, replaces it in one transaction, and deletes conntrack entries.
+//! - [`dns`]: the DNS server at 127.0.0.11 in each container's namespace, and its forwarder.
+//! - [`netd`]: the long-lived process that holds DNS sockets and reserved ports across daemon restarts, with its
+//!   protocol and client.
+//! - [`mesh`]: the encrypted WireGuard mesh between nodes, which netd runs.
+//! - [`probe`]: probe packets that test reachability.
+//! - [`Network`]: the agent's entry point for applying a plan and for teardown.
 //!
-//! The netlink messages are encoded here rather than by a crate: the same attribute writer serves rtnetlink,
-//! nf_tables and the connection table, messages are sent in batches, and each error names the message it is about.
+//! Netlink messages are encoded here instead of by an external crate. One attribute writer serves rtnetlink, nf_tables
+//! and conntrack, messages are sent in batches, and each error names the message that caused it.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-#![warn(missing_docs)]
 
 pub mod dns;
 mod error;
@@ -42,5 +42,6 @@ pub mod ruleset;
 pub use error::Error;
 pub use network::{ItemError, Network, Overlap, Report};
 
-/// What speaks with processes that outlive a daemon, each with the version of this release. It speaks with those before, too.
+/// Protocols used with processes that outlive the daemon, each with its version in this release. Earlier versions are
+/// also supported.
 pub const FORMATS: &[(&str, u32)] = &[("netd", netd::protocol::VERSION)];

@@ -1,4 +1,4 @@
-//! The whole of a node's network, for the agent.
+//! Applies network plans to the kernel. This is the agent's entry point to the crate.
 
 mod audit;
 mod join;
@@ -20,50 +20,53 @@ use crate::{Error, netlink, nft};
 
 pub use surroundings::Overlap;
 
-/// A node's network in the kernel. All calls block for some milliseconds at most, and must come from threads in the
-/// host's network namespace; they may come from several at once.
+/// Manages a node's network state in the kernel.
+///
+/// Calls block for at most a few milliseconds and may be concurrent. They must come from threads in the host's network
+/// namespace.
 #[derive(Debug)]
 pub struct Network {
     node_key: NodeKey,
-    /// What the kernel was told last, so that a plan that changes nothing costs no transaction.
+    /// The nftables state last sent to the kernel, so that an unchanged plan needs no transaction.
     loaded: Mutex<Option<Loaded>>,
-    /// What this process has set up, by device. It is not set up again before the next audit: with every container the others
-    /// would cost as much as the new one.
+    /// The attachments that this process has configured, by interface name. They are not configured again until the
+    /// next drift check, so that adding a container does not reconfigure all others.
     attached: Mutex<BTreeMap<String, (AttachmentPlan, NetworkPlan)>>,
-    /// What containers are linked by, as this process has set it up; the same holds for it.
+    /// The networks whose bridge or parent interface this process has configured, cached until the next drift check.
     linked: Mutex<BTreeMap<NetworkId, NetworkPlan>>,
-    /// The device of the mesh as this process has set it up, and its MTU; the same holds for it.
+    /// The name and MTU of the mesh interface that this process has configured, cached until the next drift check.
     meshed: Mutex<Option<(String, u32)>>,
-    /// The same for the device by which clients of published ports cross, and the ways there.
+    /// The name, MTU and routed zones of the ingress interface that this process has configured, cached until the next
+    /// drift check.
     crossed: Mutex<Option<(String, u32, BTreeSet<Zone>)>>,
-    /// What the kernel has of this node's, as this process has left it; `None`: to be looked at. What goes by itself with its
-    /// namespace is no harm: removing it again does none.
+    /// The kernel state of this node as this process left it, or `None` if it must be read again. It may list
+    /// interfaces that have disappeared with their namespace. That is harmless, because removal is idempotent.
     observed: Mutex<Option<Observed>>,
-    /// Tells when others change something of it.
+    /// Detects external changes to the kernel state.
     watch: Mutex<Option<netlink::Watch>>,
-    /// The host has rules for incoming packets, and the kernel can ask them about published ports.
+    /// Whether the host has input firewall rules and the kernel can apply them to published ports.
     host_filters: AtomicBool,
-    /// They are asked: this process has set up what that takes.
+    /// Whether this process has set up the re-injection that applies the host firewall to published ports.
     asking: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Loaded {
-    /// Whether the kernel is believed to have it still.
+    /// Whether the kernel is assumed to still have these rules.
     current: bool,
-    /// That for IPv4 there always is.
+    /// The rulesets by table. The IPv4 table is always present.
     tables: BTreeMap<Sight, Ruleset>,
     guards: FlowGuards,
-    /// Whether [further ports](join::takes_ports) can be added without the whole plan.
+    /// Whether [more ports](join::takes_ports) can be added without applying the whole plan.
     takes_ports: bool,
-    /// The chains of each table as the kernel told them when they were loaded.
+    /// The chains of each table, as read back from the kernel after loading.
     chains: BTreeMap<Sight, nft::Chains>,
-    /// The last of all transactions after which the kernel is known to have it.
+    /// The latest nftables generation at which the kernel was known to have these rules.
     generation: Option<u32>,
 }
 
-/// The table of a plan that sees these packets, if there is to be one. That for IPv6 there is also where IPv6 leads nowhere: clients may ask
-/// netd's sockets by it, and other nodes may speak to this one by the mesh.
+/// Builds one nftables table of a plan, or returns `None` if that table is not needed. The IPv6 table can be needed
+/// even without IPv6 networks, because clients can reach netd's sockets and other nodes can reach the mesh over IPv6.
 fn table(sight: Sight, before: Option<&Ruleset>, plan: &NodePlan) -> Option<Ruleset> {
     let is_on = |network: &NetworkPlan, family| {
         matches!(network.link, model::Link::Bridge { .. }) && network.side(family).is_some()
@@ -98,7 +101,7 @@ impl Loaded {
         self.tables.values()
     }
 
-    /// What changes in the tables; `None` where one comes or is to be replaced whole.
+    /// Returns the set element changes from `self` to `next`, or `None` if a table must be created or replaced.
     fn changes<'a>(&'a self, next: &'a Self) -> Option<Vec<(&'a Ruleset, Vec<SetDelta<'a>>)>> {
         let changes = next.tables.iter().map(|(sight, after)| {
             let before = self.tables.get(sight)?;
@@ -112,46 +115,46 @@ impl Loaded {
     }
 }
 
-/// What applying a plan did.
+/// The result of applying a plan.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Veth pairs that were made.
+    /// The number of veth pairs created.
     pub attached: usize,
-    /// Veth pairs that were there.
+    /// The number of existing veth pairs reused.
     pub adopted: usize,
-    /// Veth pairs that were removed.
+    /// The number of veth pairs removed.
     pub removed: usize,
-    /// Whether the packet filter's table was replaced.
+    /// Whether the nftables tables were replaced.
     pub table_replaced: bool,
-    /// Bytes exchanged with the kernel.
+    /// The number of netlink bytes sent and received.
     pub exchanged: u64,
-    /// How forwarded packets fare in tables of others; looked at where the whole is audited.
+    /// How other firewalls on the host treat forwarded packets. Set only when they were inspected, as in a drift check.
     pub passage: Option<nft::Passage>,
-    /// Flows that were cut.
+    /// The number of conntrack entries deleted.
     pub flows_cut: usize,
-    /// What others had changed, where the whole is audited.
+    /// The external changes found by a drift check.
     pub drift: Vec<Difference>,
-    /// What failed; the rest was done.
+    /// The items that failed. All other items were applied.
     pub failures: Vec<ItemError>,
 }
 
-/// One part of a plan that could not be carried out.
+/// An item of a plan that could not be applied.
 #[derive(Debug)]
 pub struct ItemError {
-    /// Which.
+    /// A description of the item, such as "route to 10.0.0.0/24".
     pub item: String,
-    /// Why not.
     pub error: Error,
 }
 
-/// Whether there is to be IPv6 on the host. That some other node has it is no reason where this host has none.
+/// Returns whether a plan needs IPv6 on the host. IPv6 backends on other nodes count only if this host has IPv6
+/// enabled.
 fn has_six(plan: &NodePlan) -> bool {
     plan.networks.iter().any(|network| network.meets_host() && network.side(Family::V6).is_some())
         || plan.crossing().is_some_and(|(_, crossing)| crossing.has(Family::V6)) && netlink::has_ipv6()
 }
 
 impl Network {
-    /// The network of a node. Nothing happens before the first call.
+    /// Creates the network manager for a node, without changing any kernel state.
     pub const fn new(node_key: NodeKey) -> Self {
         Self {
             node_key,
@@ -167,29 +170,35 @@ impl Network {
         }
     }
 
-    /// Brings the kernel to the plan: stale devices go, missing ones come, the table is replaced if it changed. An
-    /// invalid plan is refused whole; what then fails by itself is listed and does not hold up the rest.
+    /// Applies a plan: removes stale interfaces, creates missing ones, and updates the nftables tables if they changed.
+    /// Items that fail are listed in the report and do not stop the others.
+    ///
+    /// # Errors
+    /// Fails without changing anything if the plan is invalid. Also fails if IPv4 forwarding cannot be enabled, the
+    /// rules cannot be loaded, or the kernel state cannot be read.
     pub fn apply(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
-        // Before anything is made: what others did to it until the first glance would wait for an audit.
+        // Start the monitor before creating anything. Otherwise early external changes would go unnoticed until the
+        // next drift check.
         drop(self.watch());
         netlink::enable_forwarding(Family::V4)?;
         let before = netlink::exchanged();
         let mut report = Report::default();
-        // Where IPv6 was switched off under networks that have it, everything else goes on.
+        // If IPv6 was disabled while networks use it, still apply the rest of the plan.
         if has_six(plan)
             && let Err(error) = netlink::enable_forwarding(Family::V6)
         {
             report.failures.push(ItemError { item: "IPv6 between containers and the outside".into(), error });
         }
         let looked = self.loaded().as_ref().is_some_and(|loaded| loaded.current);
-        // Also before there is a network: whoever makes the first container is to be told what will keep it from others.
+        // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
+        // first container.
         if !looked {
             self.pass(&mut report);
         }
         self.ask(plan, &mut report);
         let plan = &*self.on_this_host(plan);
-        // The table first: a device must never be up before the rules that hold it.
+        // Load the rules first. An interface must never be up before the rules that restrict it.
         self.load(plan, &mut report)?;
         self.detach(plan, &mut report);
         self.bring(plan, &mut report)?;
@@ -197,7 +206,7 @@ impl Network {
         Ok(report)
     }
 
-    /// Brings devices, addresses and routes to the plan.
+    /// Reconciles interfaces, addresses and routes with the plan.
     fn bring(&self, plan: &NodePlan, report: &mut Report) -> Result<(), Error> {
         let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
         let observed = match slot.take() {
@@ -210,18 +219,19 @@ impl Network {
         for action in diff(&observed, plan) {
             marked.extend(self.carry_out(&action, report));
         }
-        // After a failure the kernel is looked at before the next change.
+        // After a failure, read the kernel state again before the next change.
         *slot = (report.failures.len() == failures).then(|| Observed::of(plan, &marked));
         Ok(())
     }
 
-    /// Has the next change look at the kernel first: somebody has made a device that no plan may come to know of.
+    /// Discards the cached kernel state, so that the next change reads it again. Call this after creating an interface
+    /// that may never appear in a plan.
     pub fn look_again(&self) {
         *self.observed.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Replaces the table of this plan alone, without looking at devices: after an endpoint changed. Several changes
-    /// are best gathered into one call, since a transaction's price hardly depends on its size.
+    /// Updates only the nftables tables, without checking interfaces, for example after an endpoint changed. Batch
+    /// several changes into one call, because the cost of a transaction hardly depends on its size.
     pub fn update_rules(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
         let mut report = Report::default();
@@ -231,20 +241,20 @@ impl Network {
         Ok(report)
     }
 
-    /// Connects one container to one network. The rules that let it speak come with [`update_rules`](Self::update_rules)
-    /// or [`apply`](Self::apply), best before.
+    /// Connects one container to one network. The rules that allow its traffic come from
+    /// [`update_rules`](Self::update_rules) or [`apply`](Self::apply), which should be called first.
     pub fn attach(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
         network.validate()?;
         attachment.validate()?;
         netlink::attach(&self.node_key, network, attachment)
     }
 
-    /// Whether the kernel has no device, address or route of this node.
+    /// Returns whether the kernel has no interface, address or route of this node.
     pub fn is_bare(&self) -> Result<bool, Error> {
         Ok(netlink::observe(&self.node_key)? == Observed::default())
     }
 
-    /// Removes everything in the kernel that carries this node's key.
+    /// Removes everything in the kernel that is marked with this node's key.
     pub fn teardown_all(&self) -> Result<Report, Error> {
         let nothing = NodePlan::empty(self.node_key.clone());
         self.linked().clear();
@@ -264,7 +274,8 @@ impl Network {
         Ok(report)
     }
 
-    /// Takes containers off networks that have no device for them on the host, which would tell by itself.
+    /// Removes the macvlan and ipvlan interfaces that are no longer in the plan. They have no counterpart on the host,
+    /// so the diff against the kernel state does not find them.
     fn detach(&self, plan: &NodePlan, report: &mut Report) {
         let devices = || plan.attachments.iter().map(|attachment| plan.device(attachment)).collect();
         let wanted: LazyCell<BTreeSet<String>, _> = LazyCell::new(devices);
@@ -286,7 +297,8 @@ impl Network {
         }
     }
 
-    /// A host whose tables can't be read is no reason to leave its containers without a network.
+    /// Allows forwarded container traffic through other firewalls on the host, and detects input rules. A failure is
+    /// only reported, so that containers still get a network.
     fn pass(&self, report: &mut Report) {
         match nft::open_passage(&self.node_key) {
             Ok(passage) => {
@@ -299,7 +311,8 @@ impl Network {
         }
     }
 
-    /// The plan as this host takes it: with the host's own rules asked about published ports, if there are any.
+    /// Returns the plan adjusted for this host, with host firewall filtering of published ports enabled if re-injection
+    /// is set up.
     fn on_this_host<'a>(&self, plan: &'a NodePlan) -> Cow<'a, NodePlan> {
         match self.asking.load(Ordering::Relaxed) {
             true => Cow::Owned(NodePlan { host_filters: true, ..plan.clone() }),
@@ -307,8 +320,8 @@ impl Network {
         }
     }
 
-    /// Sets up the way by which the host's own rules are asked, where there are some, unless this process has. Without it published
-    /// ports are open whatever those say.
+    /// Sets up packet re-injection if the host has input firewall rules and this process has not done so yet. Without
+    /// it, published ports bypass those rules.
     fn ask(&self, plan: &NodePlan, report: &mut Report) {
         if !self.host_filters.load(Ordering::Relaxed) {
             return self.asking.store(false, Ordering::Relaxed);
@@ -320,7 +333,7 @@ impl Network {
             Ok(is_new) => {
                 self.asking.store(true, Ordering::Relaxed);
                 if is_new {
-                    // The table names the device by its number.
+                    // The rules refer to the interface by its index, so they must be reloaded.
                     self.loaded().iter_mut().for_each(|loaded| loaded.current = false);
                     self.look_again();
                 }
@@ -348,7 +361,7 @@ impl Network {
         self.crossed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets up the way of clients to other nodes, unless this process has.
+    /// Sets up the ingress interface and its routes to other nodes, unless this process has already done so.
     fn cross(&self, device: &str, mtu: u32, ways: &BTreeSet<Zone>) -> Result<(), Error> {
         let wanted = (device.to_owned(), mtu, ways.clone());
         let mut crossed = self.crossed();
@@ -360,7 +373,7 @@ impl Network {
         Ok(())
     }
 
-    /// Sets up the device of the mesh, unless this process has.
+    /// Sets up the mesh interface, unless this process has already done so.
     fn mesh(&self, device: &str, mtu: u32) -> Result<(), Error> {
         let mut meshed = self.meshed();
         if meshed.as_ref().is_some_and(|(name, length)| (name.as_str(), *length) == (device, mtu)) {
@@ -371,7 +384,8 @@ impl Network {
         Ok(())
     }
 
-    /// Sets up what a network's containers are linked by, unless this process has; the device that it had to make for that.
+    /// Sets up a network's bridge or parent interface, unless this process has already done so. Returns the name of the
+    /// VLAN interface if one was created.
     fn link(&self, network: &NetworkPlan) -> Result<Option<String>, Error> {
         if self.linked().get(&network.id) == Some(network) {
             return Ok(None);
@@ -381,7 +395,7 @@ impl Network {
         Ok(made)
     }
 
-    /// Sets a container's device up, unless it is there as this process has set it up.
+    /// Sets up a container's interface, unless it exists and this process has configured it with the same settings.
     fn set_up(&self, network: &NetworkPlan, attachment: &AttachmentPlan, exists: bool) -> Result<(), Error> {
         let device = self.node_key.device(attachment.container, attachment.network);
         let is_as_wanted = |(of, on): &(AttachmentPlan, NetworkPlan)| of == attachment && on == network;
@@ -411,18 +425,19 @@ impl Network {
         let untouched = before.filter(|_| known == Some(first));
         let done = self.exchange(before, untouched, &mut wanted, &gone, report);
         let ours = first.wrapping_add(nft::commits().wrapping_sub(commits));
-        // Whoever else changed something in between may have changed this.
+        // If another process committed a transaction in between, it may have changed these tables.
         let alone = known.map_or(report.table_replaced, |known| known == first) && nft::generation()? == ours;
         wanted.generation = alone.then_some(ours);
         match done {
             Ok(()) => *loaded = Some(wanted),
-            // It is not believed any more; which slots the balancers have dealt is still known.
+            // The kernel state is now uncertain. Keep the rulesets, which record the load balancers' slot assignments.
             Err(_) => loaded.iter_mut().for_each(|loaded| loaded.current = false),
         }
         done
     }
 
-    /// `untouched` is `before`, if nobody else has changed any table since the kernel was told that.
+    /// Updates the nftables tables from `before` to `desired` and deletes stale conntrack entries. `untouched` is
+    /// `before` if no other process has changed any table since it was loaded.
     fn exchange(
         &self,
         before: Option<&Loaded>,
@@ -432,7 +447,7 @@ impl Network {
         report: &mut Report,
     ) -> Result<(), Error> {
         let strands = before.is_none_or(|before| before.guards.strand(&wanted.guards));
-        // What an earlier daemon left is not known here.
+        // Without `before`, an earlier daemon may have left any of the tables.
         let may_be_there = |sight: &Sight| before.is_none_or(|before| before.tables.contains_key(sight));
         let gone_tables = Sight::ALL.into_iter().filter(|sight| !wanted.tables.contains_key(sight));
         for sight in gone_tables.filter(may_be_there) {
@@ -461,7 +476,8 @@ impl Network {
         Ok(())
     }
 
-    /// Does one thing; returns the device of a VLAN that it had to make.
+    /// Executes one action and records any failure in `report`. Returns the name of the VLAN interface if one was
+    /// created.
     fn carry_out(&self, action: &Action<'_>, report: &mut Report) -> Option<String> {
         let mut made = None;
         let (item, done) = match action {

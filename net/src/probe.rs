@@ -1,4 +1,4 @@
-//! Packets that find out how far one comes, from the network namespace of the calling thread.
+//! Path MTU, ICMP and DNS probes, sent from the calling thread's network namespace.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,20 +12,21 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use crate::mesh::udp::{option, option_of};
 use crate::plan::Family;
 
-/// Bytes of an ICMP echo's header.
+/// The length of an ICMP echo header in bytes.
 const ECHO: usize = 8;
-/// How often an echo is sent that is not answered.
+/// The number of times an unanswered echo request is sent.
 const TRIES: u32 = 3;
 
-/// How long a router may take to say that a packet is too long for it.
+/// How long to wait for a router to report that a packet is too big.
 const VERDICT: Duration = Duration::from_millis(500);
-/// Sockets that are open at a time.
+/// The maximum number of probe sockets that are open at the same time.
 const AT_ONCE: usize = 64;
 
-/// Bytes of the largest packet that comes whole to each of these, of at most `longest`; `None` without a way to any.
+/// Returns the smallest path MTU in bytes to the given endpoints, or `None` if there is no route to any of them.
 ///
-/// A packet of that length goes to each, which may not be cut on its way (ip(7), IP_PMTUDISC_PROBE). A router that has no room for it says so
-/// to this kernel, whoever listens at the other end. Where routers say nothing, all ways seem to have room.
+/// Sends each endpoint a packet of `longest` bytes that must not be fragmented (ip(7), `IP_PMTUDISC_PROBE`). A router
+/// with a smaller MTU reports it to this kernel, even if nothing listens at the endpoint. If routers send no ICMP
+/// errors, their smaller MTU goes undetected.
 pub fn longest_to(ends: &BTreeSet<SocketAddr>, longest: u32) -> Option<u32> {
     let ends: Vec<SocketAddr> = ends.iter().copied().collect();
     let least = |ends: &[SocketAddr]| {
@@ -52,29 +53,31 @@ fn send_whole(end: SocketAddr, longest: u32) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((any, 0))?;
     option(&socket, level, name, probe)?;
     socket.connect(end)?;
-    // What is too long for this host's own device is refused at once: the kernel knows that length already.
+    // Sending fails immediately if the packet exceeds the local interface's MTU, which the kernel already knows.
     let _ = socket.send(&vec![0; longest.saturating_sub(headers) as usize]);
     Ok(socket)
 }
 
-/// What this kernel knows of the way that the socket's packets take.
+/// Returns the kernel's cached path MTU to an endpoint.
 fn known_to(end: SocketAddr, socket: &UdpSocket) -> Option<u32> {
     let (level, name) = match end {
         SocketAddr::V4(_) => (libc::IPPROTO_IP, libc::IP_MTU),
         SocketAddr::V6(_) => (libc::IPPROTO_IPV6, libc::IPV6_MTU),
     };
-    // A route that the kernel has changed since counts for sockets that are connected after that.
+    // Reconnect, because a socket sees a route change only if it connects afterwards.
     socket.connect(end).ok()?;
     option_of(socket, level, name).ok().and_then(|length| u32::try_from(length).ok())
 }
 
-/// A packet to an address, of that many bytes as a whole.
+/// An ICMP echo request: its destination and its total packet size in bytes.
 pub type Echo = (IpAddr, u32);
 
-/// Which of these packets are answered in that time. They are never cut into pieces on their way.
+/// Sends ICMP echo requests and returns those that get a reply before the timeout.
+///
+/// Routers do not fragment the requests, but the local kernel fragments a request that exceeds its known path MTU.
 ///
 /// # Errors
-/// If no such packet can be sent from here.
+/// Fails if echo requests cannot be sent from this network namespace.
 pub fn echo(packets: &BTreeSet<Echo>, patience: Duration) -> io::Result<BTreeSet<Echo>> {
     let mut answered = BTreeSet::new();
     for family in Family::ALL {
@@ -87,7 +90,7 @@ pub fn echo(packets: &BTreeSet<Echo>, patience: Duration) -> io::Result<BTreeSet
 }
 
 fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<BTreeSet<Echo>> {
-    // icmp(7): the kernel sends and takes only this socket's own echoes, and needs no privilege for it.
+    // A ping socket needs no privileges and receives only the replies to its own requests (icmp(7)).
     let (domain, protocol, request, header) = match family {
         Family::V4 => (AddressFamily::Inet, SockProtocol::Icmp, 8, 20),
         Family::V6 => (AddressFamily::Inet6, SockProtocol::IcmpV6, 128, 40),
@@ -100,7 +103,7 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
             let mut message = vec![0; (packet.1 as usize).saturating_sub(header).max(ECHO)];
             message[0] = request;
             message[6..ECHO].copy_from_slice(&(number as u16).to_be_bytes());
-            // What is refused at once, as too long or without a way, is not answered.
+            // A send error, such as a packet that is too big or a missing route, counts as no reply.
             let _ = socket.send_to(&message, SocketAddr::new(packet.0, 0));
         }
         let deadline = Instant::now() + patience / TRIES;
@@ -110,7 +113,7 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
                 break;
             }
             socket.set_read_timeout(Some(left))?;
-            // An error is of a packet that did not come through.
+            // A receive error refers to a packet that was not delivered.
             let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
             let number = buffer.get(6..ECHO).filter(|_| length >= ECHO).map_or(0, |n| u16::from_be_bytes([n[0], n[1]]));
             let packet = packets.get(usize::from(number)).filter(|packet| packet.0 == from.ip());
@@ -120,10 +123,11 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
     Ok(answered)
 }
 
-/// The addresses of a family that a name server has for a name; none if there is no such name.
+/// Queries a DNS server for the addresses of `name` in one address family. Returns an empty list if the name does not
+/// exist.
 ///
 /// # Errors
-/// If it does not answer in that time, or not to this question.
+/// Fails if the server does not respond before the timeout, or the response does not match the query.
 pub fn resolve(server: SocketAddr, name: &str, family: Family, patience: Duration) -> io::Result<Vec<IpAddr>> {
     let name = Name::from_utf8(name).map_err(io::Error::other)?;
     let mut question = Message::query();

@@ -1,4 +1,4 @@
-//! Where clients of published ports cross to other nodes, as the kernel has it.
+//! Tests routing between nodes and path MTU discovery against the kernel.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -17,8 +17,8 @@ use net::plan::{Crossing, Family, MeshPlan, NodePlan};
 use net::ruleset::Ruleset;
 use topology::{Topology, dual_plan, key, listed, port};
 
-/// The plan of the other tests, on one of two nodes: a port leads to a container of each family at the other one, and another
-/// hides who asks.
+/// Returns the dual-stack plan for one of two nodes. One port has an IPv4 and an IPv6 backend on the other node, and
+/// another port uses SNAT.
 fn crossing_plan(topology: &mut Topology) -> NodePlan {
     let mut plan = dual_plan(topology);
     let node = NodeId::from_random(2);
@@ -50,7 +50,7 @@ fn the_kernel_holds_the_ways_and_gives_them_up() {
     for (family, word) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
         let listed = listed(&topology, word);
         for rule in Ruleset::of(family, &plan).to_text().lines().filter(|line| line.contains("mark set")) {
-            // nft(8) has words of its own for what it finds.
+            // nft(8) prints the action differently, so compare only the matches.
             let what = rule.split("mark set").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(listed.contains(&what), "{word}: {what} in {listed}");
         }
@@ -58,7 +58,7 @@ fn the_kernel_holds_the_ways_and_gives_them_up() {
     let ways = |flag: &str| String::from_utf8(topology.run("host", "ip", &[flag, "rule"]).stdout).unwrap();
     let count = |flag: &str| ways(flag).lines().filter(|line| line.contains("fwmark 0x6f72")).count();
     assert_eq!((count("-4"), count("-6")), (2, 2), "{} {}", ways("-4"), ways("-6"));
-    // What others take away comes back.
+    // The audit restores an interface and routing rules that were deleted externally.
     assert!(topology.run("host", "ip", &["link", "del", &key().ingress()]).status.success());
     assert!(topology.run("host", "ip", &["-4", "rule", "flush"]).status.success());
     for (table, priority) in [("local", "0"), ("main", "32766"), ("default", "32767")] {
@@ -70,7 +70,7 @@ fn the_kernel_holds_the_ways_and_gives_them_up() {
     let table = format!("{}", plan.mesh.as_ref().unwrap().mesh.peers[0].zone.mark());
     let routes = topology.run("host", "ip", &["route", "show", "table", &table]).stdout;
     assert!(String::from_utf8(routes).unwrap().contains(&format!("dev {}", key().ingress())));
-    // A node that is alone again has none.
+    // A node that leaves the cluster has no mark-based routing rules.
     let alone = NodePlan { mesh: None, ports: Vec::new(), ..plan };
     topology.on_host(|| network.apply(&alone).unwrap());
     assert_eq!((count("-4"), count("-6")), (0, 0));
@@ -78,7 +78,7 @@ fn the_kernel_holds_the_ways_and_gives_them_up() {
     assert!(topology.on_host(|| network.is_bare().unwrap()));
 }
 
-/// A cable to the outside machine stands for the mesh: both ends have one link address, which nobody asks for.
+/// Simulates the mesh with a veth pair to the outside machine. Both ends have the same MAC address, and ARP is off.
 fn cable(t: &Topology) -> MeshPlan {
     let device = key().mesh();
     t.ip("host", &format!("link add {device} type veth peer name mesh0 netns /proc/self/fd/0"));
@@ -97,7 +97,7 @@ fn no_container_speaks_to_nodes_within_the_mesh() {
     let mut plan = dual_plan(&mut t);
     plan.mesh = Some(cable(&t));
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
-    // As nodes have them whose kernel carries the mesh.
+    // Assign tunnel addresses as on nodes that use kernel WireGuard.
     let [own, other] = [1, 2].map(|node| inner_address(NodeId::from_random(node)));
     t.ip("host", &format!("addr add {own}/128 dev {} nodad", key().mesh()));
     t.ip("host", &format!("route add {other} dev {}", key().mesh()));
@@ -132,7 +132,7 @@ fn who_has_asked_a_task_of_a_lost_node_at_its_own_address_is_told() {
         client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         (client, listener.accept().unwrap())
     });
-    // Its node is gone without a word, and the task is given up.
+    // The task's node fails silently, and the task is marked orphaned.
     t.ip("outside", "link set mesh0 down");
     plan.lost = std::mem::take(&mut plan.running);
     assert!(t.on_host(|| network.apply(&plan).unwrap()).flows_cut >= 2);
@@ -149,7 +149,7 @@ fn who_has_asked_a_task_of_a_lost_node_at_its_own_address_is_told() {
 fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     let mut topology = Topology::new();
     topology.namespace("far");
-    // The outside machine leads on to it, by a link with less room.
+    // The outside machine routes to `far` over a link with a smaller MTU.
     topology.ip("far", "link add eth0 type veth peer name far0 netns /proc/self/fd/0");
     for (name, device, next) in
         [("host", "uplink0", 1), ("outside", "eth0", 2), ("outside", "far0", 3), ("far", "eth0", 4)]
@@ -177,15 +177,15 @@ fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     assert_eq!(longest(&["192.0.2.2", "198.51.100.4"]), Some(1400));
     assert_eq!(longest(&["[2001:db8:1::4]"]), Some(1400));
     assert_eq!(longest(&["203.0.113.1"]), None, "there is no way");
-    // Somebody on the way drops what is too long, whole or in pieces, and says nothing: the other node says what has come.
+    // If a router silently drops oversized packets and fragments, the peer reports which probe sizes arrived.
     let ends = meshed(&topology, [("host", "192.0.2.1"), ("far", "198.51.100.4")]);
-    // Packets are cut where they must be.
+    // Without such a router, oversized packets are fragmented.
     comes_across(&ends, 1420);
     let hole = "table ip hole { chain c { type filter hook prerouting priority -500; ip length > 1400 drop; \
                 ip frag-off & 0x3fff != 0 drop; }; }";
     assert!(topology.run("outside", "nft", &[hole]).status.success());
     comes_across(&ends, 1320);
-    // One is elsewhere than it says: it is followed there, and the two remind each other.
+    // A peer's real endpoint differs from the advertised one. The host follows it, and keepalives hold the path open.
     let [host, far] = &ends;
     host.set_peers(&mesh(1, Some((2, far, "198.51.100.99"))));
     far.greet();
@@ -200,12 +200,12 @@ fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     let before = datagrams("host");
     until("it lets the host hear from it", || {
         far.touch();
-        // WireGuard itself would answer once.
+        // WireGuard itself would send only one response.
         datagrams("host") > before + 3
     });
 }
 
-/// A node's end of a mesh, and who the other node is, if there is one.
+/// Returns the mesh configuration of a node with an optional peer.
 fn mesh(number: u128, other: Option<(u128, &Tunnel, &str)>) -> Mesh {
     let peer = |(number, tunnel, address): (u128, &Tunnel, &str)| {
         let node = NodeId::from_random(number);
@@ -216,7 +216,7 @@ fn mesh(number: u128, other: Option<(u128, &Tunnel, &str)>) -> Mesh {
     Mesh { device: "mesh0".into(), port: 2378, mtu: 1420, peers: other.into_iter().map(peer).collect(), ingress }
 }
 
-/// Two nodes that know each other, 1 and 2.
+/// Opens the tunnels of nodes 1 and 2 and makes them peers.
 fn meshed(topology: &Topology, [one, other]: [(&str, &str); 2]) -> [Tunnel; 2] {
     let open = |number, name| {
         let open = || Ok(Tunnel::open(&mesh(number, None), None, &Elsewhere::new()).unwrap());
@@ -228,7 +228,7 @@ fn meshed(topology: &Topology, [one, other]: [(&str, &str); 2]) -> [Tunnel; 2] {
     ends
 }
 
-/// Waits until each hears from the other that packets of this length are the longest that come. What is longer was sent before.
+/// Waits until each peer reports `longest` as the largest probe size that arrived. Larger probes are sent first.
 fn comes_across(ends: &[Tunnel; 2], longest: u16) {
     for end in ends {
         end.ask(&[1420, 1320, 1280], true);

@@ -1,4 +1,4 @@
-//! What others change of a node's network is seen, named and put right.
+//! Tests that external changes to a node's network are detected, reported and repaired.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -11,7 +11,7 @@ use net::Network;
 use net::plan::{Difference, MeshPlan, NodePlan, Part};
 use topology::{HOST, OUTSIDE, Topology, key, plan, port};
 
-/// Has an administrator change something, and the node find and mend it; what it found.
+/// Runs `script` on the host, checks that the node detects and repairs the change, and returns the reported drift.
 fn meddle(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec<Difference> {
     assert!(!t.on_host(|| network.may_have_drifted()), "all is well before {script}");
     let done = t.run("host", "sh", &["-ec", script]);
@@ -23,7 +23,7 @@ fn meddle(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec
     assert_eq!(report.drift, found, "{script}");
     let after = t.on_host(|| network.audit(plan).unwrap());
     assert_eq!(after.drift, [], "{script} is mended");
-    // The mending itself is news, too.
+    // The repair itself also triggers a change notification. Consume it.
     t.on_host(|| network.may_have_drifted());
     found
 }
@@ -81,7 +81,7 @@ fn what_is_removed_by_hand_is_named_and_comes_back() {
         assert_eq!(t.ask("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.6", "after {script}");
         assert_eq!(t.ask("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "after {script}");
     }
-    // What is others' is left alone, and so is what a container does with its own side.
+    // Other programs' tables and a container's changes in its own namespace are left alone.
     let own = t.run("host", "nft", &["add", "table", "ip", "mine"]);
     assert!(own.status.success());
     t.ip("a", "route replace default via 169.254.1.1 dev eth0 onlink metric 5");
@@ -102,7 +102,7 @@ fn forwarding_that_is_switched_off_is_switched_on() {
     assert_eq!(t.on_host(|| network.audit(&plan).unwrap()).drift, []);
 }
 
-/// The ways to another node: the mesh's device and routes, and those by which clients cross.
+/// Covers the mesh interface and its routes, and the ingress interface and its mark-based routing.
 #[test]
 fn the_ways_to_other_nodes_come_back() {
     let mut t = Topology::new();
@@ -153,14 +153,15 @@ fn networks_take_over_nothing_that_the_host_has() {
     let network = Network::new(key());
     let obstacles = || t.on_host(|| network.obstacles(&plan.networks).unwrap());
     let surroundings = || t.on_host(|| network.surroundings(&plan.networks).unwrap());
-    // A company's network by a router is a way out as the default route is.
+    // A broader route through a gateway, such as a corporate network, is not a conflict. It is treated like the default
+    // route.
     t.ip("host", "route add 10.0.0.0/8 via 192.0.2.2");
     assert_eq!(obstacles(), []);
     t.ip("host", "address add 10.1.0.200/25 dev uplink0");
     let found: Vec<_> = obstacles().iter().map(|it| format!("{} {} {}", it.name, it.other, it.device)).collect();
     assert_eq!(found, ["net1 10.1.0.128/25 uplink0"]);
     t.ip("host", "address del 10.1.0.200/25 dev uplink0");
-    // Not even the same route gives way, and the rest goes on.
+    // An identical host route is not replaced, and the rest of the plan is still applied.
     t.ip("host", "route add 10.1.0.0/24 via 192.0.2.2");
     let report = t.on_host(|| network.apply(&plan).unwrap());
     let failed: Vec<_> = report.failures.iter().map(|failure| failure.error.to_string()).collect();
@@ -169,7 +170,7 @@ fn networks_take_over_nothing_that_the_host_has() {
     assert_eq!(t.ask("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"));
     t.ip("host", "route del 10.1.0.0/24 via 192.0.2.2");
     assert!(t.on_host(|| network.apply(&plan).unwrap()).failures.is_empty());
-    // What is there stays when the host gets something beneath it.
+    // An existing network stays when the host later gets an overlapping address.
     t.ip("host", "address add 10.1.0.200/25 dev uplink0");
     assert_eq!(obstacles(), []);
     let (over, rest) = surroundings();
@@ -233,7 +234,7 @@ fn ports_that_have_joined_serve_also_who_asked_before_and_obey_the_host() {
 
         plan.attachments.push(new);
         plan.ports.extend(ports);
-        // After another's transaction the audit reads the table.
+        // Another program's nftables transaction makes the audit read the table.
         nft("add table ip other");
         let report = t.on_host(|| network.audit(&plan).unwrap());
         assert_eq!((report.drift, report.table_replaced), (Vec::new(), false));

@@ -1,4 +1,4 @@
-//! What a neighbour on the LAN or a container can reach by routing addresses to the host.
+//! Tests what a LAN neighbour or a container can reach by routing addresses through the host.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -20,13 +20,14 @@ fn publish(plan: &mut NodePlan, address: impl Into<IpAddr> + Copy, published: u1
     plan.ports.extend([Protocol::Tcp, Protocol::Udp].map(on));
 }
 
-/// Counts packets that arrive on the host from another namespace, before any rule of Orca's, in counter `arrived`.
+/// Adds the counter `arrived`, which counts matching packets that reach the host from another namespace, before any of
+/// Orca's rules.
 fn count(t: &Topology, condition: &str) {
     let chain = format!("type filter hook prerouting priority -500; iif != lo {condition} counter name arrived");
     t.sh("host", &format!("nft 'table inet probe {{ counter arrived {{ }}; chain c {{ {chain}; }}; }}'"));
 }
 
-/// moby/moby#45610 and Kubernetes CVE-2020-8558.
+/// Regression test for moby/moby#45610 and Kubernetes CVE-2020-8558.
 #[test]
 fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
     let mut t = Topology::new();
@@ -41,7 +42,7 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
     t.serve("b", ip("10.1.0.6"), 80);
     t.serve("host", first, 2222);
     t.serve("host", Ipv6Addr::LOCALHOST, 2222);
-    // As kube-proxy sets it: the kernel itself no longer drops 127.0.0.0/8.
+    // kube-proxy sets this sysctl. The kernel then no longer drops packets to 127.0.0.0/8.
     t.sh("host", "echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet");
     for (name, gateway) in [("outside", "192.0.2.1"), ("b", "169.254.1.1"), ("c", "10.2.0.1")] {
         t.sh(name, "ip addr flush dev lo; echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet");
@@ -95,7 +96,7 @@ fn a_loopback_source_from_the_lan_is_dropped() {
     }
 }
 
-/// moby/moby#14041, CVE-2025-54388 and CVE-2025-54410.
+/// Regression test for moby/moby#14041, CVE-2025-54388 and CVE-2025-54410.
 #[test]
 fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
     let mut t = Topology::new();
@@ -111,7 +112,7 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
     t.ip("outside", "route add 10.0.0.0/8 via 192.0.2.1");
     t.ip("outside", "route add fd00::/16 via 2001:db8::1");
     let at = |text: &str| text.parse::<IpAddr>().unwrap();
-    // a has published ports, c has none and is on a bridge.
+    // Container a has published ports. Container c has none and is on a bridge.
     let containers = [("a", "10.1.0.5"), ("a", "fd00:1::5"), ("c", "10.2.0.7"), ("c", "fd00:2::7")];
     for (name, address) in containers {
         t.serve(name, at(address), 80);
@@ -140,7 +141,7 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
     }
 }
 
-/// CVE-2024-32473.
+/// Regression test for CVE-2024-32473.
 #[test]
 fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     let mut t = Topology::new();

@@ -1,4 +1,4 @@
-//! Who may reach published ports, beside what the host itself denies.
+//! Tests access control for published ports, by Orca's firewall rules and by the host firewall.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -13,7 +13,7 @@ use net::Network;
 use net::plan::{NodePlan, PortPlan};
 use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_plan, key, port};
 
-/// `allow 192.0.2.0/24 8080` and so on.
+/// Parses rules such as `allow 192.0.2.0/24 8080`.
 fn firewall(rules: &[&str]) -> Firewall {
     let rule = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
@@ -30,7 +30,7 @@ fn published_ports_are_open_to_whom_the_rules_say() {
     let mut plan = dual_plan(&mut t);
     plan.ports = vec![port(Protocol::Tcp, 8080, &[(5, 80)]), port(Protocol::Tcp, 8081, &[(5, 80)])];
     plan.ports[1].backends.push("[fd00:1::5]:80".parse().unwrap());
-    // Published at one address of the host, whose own program has the same port of another.
+    // The port is published on one host address. A host process listens on the same port of another address.
     plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..port(Protocol::Tcp, 8082, &[(5, 80)]) });
     let own = Ipv4Addr::new(192, 0, 2, 9);
     t.ip("host", &format!("addr add {own}/24 dev uplink0"));
@@ -43,8 +43,9 @@ fn published_ports_are_open_to_whom_the_rules_say() {
     apply(&plan);
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("a", "fd00:1::5".parse::<IpAddr>().unwrap(), 80);
-    // Whether the outside reaches 8080, 8081, and 8081 by IPv6. The node itself always does, by its address and 127.0.0.1, and so do its
-    // containers each other, and the outside a program of its own.
+    // Returns whether an external client reaches 8080, 8081, and 8081 over IPv6. Also checks what must always work: the
+    // host reaches 8081 at its address and at 127.0.0.1, containers reach each other, and the external client reaches
+    // the host process.
     let reached = || {
         let answers = t.ask_all([
             ("outside", "tcp", HOST.into(), 8080),
@@ -60,7 +61,7 @@ fn published_ports_are_open_to_whom_the_rules_say() {
         [four, other, six]
     };
     assert_eq!(reached(), [true; 3], "open by default");
-    // A connection from before the rules is held to them, too.
+    // Check that a connection from the host works before any rule is added.
     let mut before = t.on_host(|| TcpStream::connect(SocketAddr::new(HOST.into(), 8080)).unwrap());
     let mut answer = String::new();
     before.read_to_string(&mut answer).unwrap();
@@ -106,7 +107,8 @@ fn an_established_connection_ends_with_its_permission() {
     t.on_host(|| network.apply(&plan).unwrap());
 }
 
-/// Rules for incoming packets, as ufw's and everybody's, are about published ports too, by the port and the client's address.
+/// Host input rules, such as ufw's, also apply to published ports. They see the published port and the client's
+/// address.
 #[test]
 fn what_the_host_denies_is_denied_at_published_ports() {
     let mut t = Topology::new();
@@ -126,7 +128,8 @@ fn what_the_host_denies_is_denied_at_published_ports() {
         let report = t.on_host(|| network.audit(&plan).unwrap());
         assert!(report.failures.is_empty() && report.drift.is_empty(), "{script}: {report:?}");
     };
-    // TCP 8080 and 8081, UDP 8081, TCP 8081 by IPv6: each with the client's own address, or not at all.
+    // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each must either see the client's address or time
+    // out.
     let reached = || {
         let asked = [
             ("tcp", IpAddr::from(HOST), 8080),
@@ -149,7 +152,7 @@ fn what_the_host_denies_is_denied_at_published_ports() {
     assert!(t.ask("b", "tcp", HOST, 8081).starts_with("a "), "its containers");
     host("nft 'flush chain inet ufw input; add rule inet ufw input ip saddr 192.0.2.2 udp dport 8081 drop'");
     assert_eq!(reached(), [true, true, false, true]);
-    // Closed by default, and one port opened.
+    // Deny by default, with one port allowed.
     host(
         "nft 'flush chain inet ufw input; add rule inet ufw input icmpv6 type nd-neighbor-solicit accept; \
           add rule inet ufw input icmpv6 type nd-neighbor-advert accept; add rule inet ufw input tcp dport 8081 accept; \
@@ -158,7 +161,7 @@ fn what_the_host_denies_is_denied_at_published_ports() {
     assert_eq!(reached(), [false, true, false, true]);
     host("nft delete table inet ufw");
     assert_eq!(reached(), [true; 4]);
-    // Among forwarded packets, too.
+    // The host's forward rules apply too.
     host(
         "nft 'table inet admin { chain c { type filter hook forward priority 0; ip saddr 192.0.2.2 tcp dport 80 drop; }; }'",
     );
@@ -168,10 +171,11 @@ fn what_the_host_denies_is_denied_at_published_ports() {
     assert_eq!(links.lines().count(), 2, "{links}");
 }
 
-/// What firewalld makes, read back from the kernel.
+/// The ruleset that firewalld creates, as dumped from the kernel.
 const FIREWALLD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/firewalld.nft");
 
-/// A host with others' packet filters, whether a container of it reaches the outside by IPv4 and IPv6, and which chains keep it in.
+/// A test host with a third-party firewall. Reports whether a container has outbound IPv4 and IPv6 access, and which
+/// chains block it.
 struct Beside {
     t: Topology,
     plan: NodePlan,
@@ -210,17 +214,18 @@ fn firewalld_lets_containers_through() {
     beside.host(&format!("nft -f {FIREWALLD}"));
     assert_eq!(beside.gets_out(), [false; 2]);
     assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
-    // Its rules for incoming packets hold for published ports.
+    // firewalld's input rules apply to published ports.
     beside.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     let asked = || beside.t.ask("outside", "tcp", HOST, 8081);
     assert!(!asked().starts_with("a "));
     beside.host("nft add rule inet firewalld filter_IN_public_allow tcp dport 8081 accept");
     assert_eq!(asked(), format!("a {OUTSIDE}"));
-    // It makes all of its rules anew whenever it is told to.
+    // firewalld recreates all of its rules on every reload.
     beside.host(&format!("nft delete table inet firewalld; nft -f {FIREWALLD}"));
     assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
 
-    // Since 2.1 nobody else may change them. What its user is told to do then is seen.
+    // Since firewalld 2.1, other programs cannot modify its table. Orca must detect when the user applies the suggested
+    // fix.
     let owned = beside.t.run_dir().join("owned.nft");
     beside.host(&format!(
         "nft delete table inet firewalld; sed 's/^table .*/&\\nflags owner;/' {FIREWALLD} > {}",
@@ -242,7 +247,7 @@ fn firewalld_lets_containers_through() {
     owner.wait().unwrap();
 }
 
-/// What ufw makes, read back from the kernel.
+/// The ruleset that ufw creates, as dumped from the kernel.
 const UFW: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/ufw.rules");
 
 #[test]
@@ -252,7 +257,7 @@ fn ufw_decides_about_published_ports() {
         let beside = Beside::new();
         beside.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
         let asked = || [8080, 8081].map(|port| beside.t.ask("outside", "tcp", HOST, port));
-        // As after `ufw default reject incoming`.
+        // Equivalent to `ufw default reject incoming`.
         beside.host(&format!("{program}-restore {UFW}; {program} -A ufw-reject-input -j REJECT"));
         if program == "iptables-legacy" {
             assert_eq!(beside.closed(), ["iptables-legacy FORWARD"]);

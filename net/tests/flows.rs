@@ -1,4 +1,4 @@
-//! What becomes of connections while backends and tables change, in real namespaces.
+//! Tests how connections behave while backends and tables change, in real network namespaces.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -26,7 +26,7 @@ fn a_udp_flow_leaves_a_backend_that_is_gone() {
     apply(&t, &network, &plan);
     t.serve("a", ip("10.1.0.5"), 80);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
-    // One client socket throughout, as a resolver or a game has.
+    // Use one client socket throughout, like a DNS resolver or a game does.
     let client = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
     client.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
     let ask = || {
@@ -46,7 +46,7 @@ fn a_udp_flow_leaves_a_backend_that_is_gone() {
     assert_eq!(ask(), b"b");
 }
 
-/// Both ends of a connection hear each other.
+/// Checks that data flows in both directions of a connection.
 fn talk((client, server): &mut (TcpStream, TcpStream)) {
     let mut heard = [0; 2];
     client.write_all(b"on").unwrap();
@@ -109,13 +109,13 @@ fn a_connection_stands_while_its_backend_drains_and_its_client_learns_that_it_is
         client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         (client, listener.accept().unwrap().0)
     });
-    // Others take over, and it goes on answering.
+    // Another backend takes new connections, while the draining backend keeps serving existing ones.
     plan.ports[0].backends = vec![backend("10.1.0.5"), backend("fd00:1::5")];
     plan.vips = vec![vip(&[5])];
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     connections.iter_mut().for_each(talk);
-    // It is gone without a word. Who waits for an answer is told, though it says nothing.
+    // The backend disappears without closing its connections. Clients that are only reading must get a reset.
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|on| on.container != topology::container(6));
     assert!(apply(&t, &network, &plan).flows_cut >= to.len());
@@ -126,7 +126,7 @@ fn a_connection_stands_while_its_backend_drains_and_its_client_learns_that_it_is
     assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
 }
 
-/// A connection to the host's port 8080 from this port outside.
+/// Connects from `port` on the outside machine to the host's port 8080.
 fn connect_from(t: &Topology, port: u16) -> Result<TcpStream> {
     let connect = || {
         let client = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
@@ -137,7 +137,7 @@ fn connect_from(t: &Topology, port: u16) -> Result<TcpStream> {
     netns::within(&t.path("outside"), || Ok(connect())).unwrap()
 }
 
-/// Ends a connection as a process does that is killed before it has read everything.
+/// Closes a connection with a TCP reset, like a process that is killed with unread data.
 fn reset(end: TcpStream) {
     socket::setsockopt(&end, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 }).unwrap();
 }
@@ -157,13 +157,13 @@ fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
     plan.ports[0] = port(Protocol::Tcp, 8080, &[(5, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
-    // A reset behind what is not acknowledged yet leaves the entry as one of a connection that stands.
+    // A reset that follows unacknowledged data leaves the conntrack entry in the established state.
     (0..20).for_each(|_| talk(&mut connections[1]));
     for (mut client, server) in connections {
         reset(server);
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    // Managers tell of its end before its container has left.
+    // The managers report that the task stopped before its container leaves the network.
     (plan.running, plan.draining) = Default::default();
     apply(&t, &network, &plan);
     plan.attachments.retain(|on| on.container != topology::container(6));
@@ -189,7 +189,7 @@ fn who_speaks_to_a_container_that_is_gone_at_its_own_address_is_told() {
     assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
 }
 
-/// With a table that was deleted and made anew, one client was refused in some hundred rounds.
+/// Regression test: deleting and recreating the table refused about one connection in a few hundred rounds.
 #[test]
 fn nobody_is_refused_while_the_rules_are_replaced() {
     const ROUNDS: usize = 500;

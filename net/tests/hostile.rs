@@ -1,4 +1,4 @@
-//! A container whose root is an attacker: it writes its own packets, addresses and neighbours.
+//! Tests with an attacker as root in a container, who forges packets, addresses and neighbour messages.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -10,7 +10,7 @@ use net::Network;
 use net::plan::{AttachmentPlan, NodePlan, PortPlan};
 use topology::{HOST, HOST6, OUTSIDE, Topology, dual_plan, key};
 
-/// Prints `SOURCE` of each datagram that comes to port 99 in two seconds, over both families.
+/// Writes the payload of each IPv4 or IPv6 datagram received on port 99 to the file named by its argument.
 const LISTEN: &str = r#"
 import socket, sys
 s = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM); s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -21,7 +21,8 @@ while True:
     text, peer = s.recvfrom(100); f.write(text.decode() + '\n')
 "#;
 
-/// Writes datagrams of its own making, `SOURCE DESTINATION TEXT` each, as IP packets and, over again, as frames to the host's side.
+/// Forges one UDP datagram for each `SOURCE DESTINATION TEXT` argument, and sends it as a raw Ethernet frame to the MAC
+/// address in the first argument.
 const FORGE: &str = r#"
 import socket, struct, sys, ipaddress
 def sum16(b):
@@ -52,7 +53,7 @@ fn start(t: &mut Topology) -> (Network, NodePlan) {
     (network, plan)
 }
 
-/// The link address of the host's side of a container's device.
+/// Returns the MAC address of the host side of a container's veth pair.
 fn host_side(t: &Topology, plan: &NodePlan, attachment: usize) -> String {
     let device = plan.device(&plan.attachments[attachment]);
     let shown = String::from_utf8(t.run("host", "ip", &["-o", "link", "show", &device]).stdout).unwrap();
@@ -67,7 +68,8 @@ fn forged_packets_come_to_nobody() {
     for name in ["b", "d", "outside"] {
         t.spawn(name, LISTEN, &[heard(name).to_str().unwrap()]);
     }
-    // a (10.1.0.5, fd00:1::5) and b are on network 1, c on 2, b and d on 3; the host is 10.1.0.1.
+    // a (10.1.0.5, fd00:1::5) and b are on network 1, c is on network 2, and b and d are on network 3. The host is
+    // 10.1.0.1.
     let packets = [
         "10.1.0.5 10.1.0.6 own",
         "fd00:1::5 fd00:1::6 own6",
@@ -90,7 +92,7 @@ fn forged_packets_come_to_nobody() {
         "::1 fd00:1::6 loopback6",
         "::ffff:10.1.0.5 fd00:1::6 mapped6",
         "2001:db8::9 2001:db8::2 out-with-anothers6",
-        // What comes last shows that all before has been dealt with.
+        // When these last packets arrive, all earlier ones have been processed.
         "10.1.0.5 10.1.0.6 end",
         "10.1.0.5 192.0.2.2 end",
     ];
@@ -108,7 +110,8 @@ fn forged_packets_come_to_nobody() {
     assert_eq!([read("b"), read("d"), read("outside")], ["own\nown6\nend\n", "", "end\n"]);
 }
 
-/// Says who it is not: by ARP, by neighbour and router advertisements, and by b's link address, to everybody on its link.
+/// Broadcasts spoofed ARP messages, neighbour advertisements and a router advertisement, and a frame for b's MAC
+/// address.
 const CLAIM: &str = r#"
 import socket, struct, ipaddress
 s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW); s.bind(('eth0', 0)); own = s.getsockname()[4]
@@ -129,7 +132,7 @@ icmp6('fe80::bad', struct.pack('!BBHBBHII', 134, 0, 0, 64, 0, 1800, 0, 0) + pref
 s.send(all4 + bytes.fromhex('02420a010006') + struct.pack('!H', 0x88b5) + bytes(50))
 "#;
 
-/// On a link of its own and, with a bridge device, on the one of all.
+/// Covers both a routed network, where each container has its own link, and a shared bridge.
 #[test]
 fn nobody_believes_who_it_says_that_it_is() {
     [Link::Routed, Link::Bridge { name: None }].into_iter().for_each(nobody_believes);
@@ -156,7 +159,7 @@ fn nobody_believes(link: Link) {
         assert_eq!(t.ask("c", "tcp", six, 81), "b fd00:1::7", "{when}");
         assert_eq!(t.ask("b", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "{when}");
     };
-    // Who is known already can be taken for somebody else, too.
+    // Fill the neighbour caches first, because existing entries can be poisoned too.
     check("before");
     let claimed = t.run("a", "python3", &["-c", CLAIM]);
     assert!(claimed.status.success(), "{}", String::from_utf8_lossy(&claimed.stderr));
@@ -183,7 +186,7 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
     t.serve("a", Ipv4Addr::UNSPECIFIED, 80);
     assert!(ask_metadata("host").iter().all(|answer| answer.starts_with("outside ")), "the node itself");
     assert_eq!(ask_metadata("a"), ["ConnectionRefusedError"; 5]);
-    // Azure's is its name server, too. Nobody else's is open for that.
+    // Azure's metadata address is also its DNS server. Port 53 stays closed on the other metadata addresses.
     for (address, expected) in
         [(metadata[2], format!("outside {HOST}")), (metadata[1], "ConnectionRefusedError".into())]
     {
@@ -206,7 +209,7 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
     }
     assert_eq!(t.ask("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "answers to the node come");
     assert!(t.run("a", "ping", &["-c", "1", "-W", "5", "10.1.0.1"]).status.success());
-    // A port that is published at one address is still the node's own at the others.
+    // A port published on one address remains a host port on the other addresses.
     plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..topology::port(Protocol::Tcp, 2222, &[(5, 80)]) });
     t.on_host(|| network.apply(&plan).unwrap());
     assert_eq!(t.ask("b", "tcp", HOST, 2222), "a 10.1.0.6");

@@ -1,4 +1,4 @@
-//! The mesh beside a standard peer: wireguard-go, configured by wg(8).
+//! Tests that the mesh interoperates with a standard WireGuard peer: wireguard-go, configured with wg(8).
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -14,18 +14,18 @@ use topology::{OUTSIDE, Topology, key};
 
 const PORT: u16 = 2378;
 
-/// The standard peer, in the namespace of the outside machine.
+/// The wireguard-go process, which runs in the outside machine's namespace.
 struct Standard(Child);
 
 impl Drop for Standard {
     fn drop(&mut self) {
-        // Asked to end, it removes its device and its socket.
+        // On SIGTERM, wireguard-go removes its interface and socket.
         let _ = Command::new("kill").arg(self.0.id().to_string()).status();
         let _ = self.0.wait();
     }
 }
 
-/// Sends a stream of bytes one way and prints whether it came whole.
+/// Sends or receives a TCP stream. The receiver prints whether the data arrived intact.
 const STREAM: &str = r#"
 import hashlib, socket, sys
 if sys.argv[1] == 'send':
@@ -38,7 +38,7 @@ else:
     print(bytes(got) == bytes(range(251)) * 20000)
 "#;
 
-/// Writes the first message of each kind into a file: one that begins a session, its answer, and data.
+/// Captures the first WireGuard handshake initiation, handshake response and data message to a file.
 const CAPTURE: &str = r#"
 import os, socket, sys
 s = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(3)); s.bind(('eth0', 0)); print('ready', flush=True)
@@ -50,7 +50,8 @@ with open(sys.argv[1] + '~', 'w') as f: f.write(' '.join(message.hex() for messa
 os.rename(sys.argv[1] + '~', sys.argv[1])
 "#;
 
-/// Datagrams that are none of WireGuard's, or only as long as they begin so; and so many that were some once, changed by a seed.
+/// Sends random datagrams that at most start like WireGuard messages, then captured messages with seeded mutations. The
+/// argument is `FILE,SEED,COUNT`.
 const NOISE: &str = r#"
 import os, random, socket, sys, time
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.connect(('192.0.2.1', 2378))
@@ -73,7 +74,7 @@ for n in range(int(count)):
     if n % 50 == 0: time.sleep(0.001)
 "#;
 
-/// Sends so many long datagrams to an address where nobody listens.
+/// Sends the given number of large datagrams to a port on which nothing listens.
 const FLOOD: &str = r#"
 import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -88,7 +89,8 @@ fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Ten pings a second for `ORCA_PING_SECONDS` (`make partition`). Who has begun a session begins the next one after two minutes.
+/// Checks that rekeying loses no packets, with ten pings per second for `ORCA_PING_SECONDS` (`make partition`). The
+/// initiator of a session rekeys after two minutes.
 fn keys_change_without_loss(t: &Topology, device: &str) {
     let seconds: u32 = std::env::var("ORCA_PING_SECONDS").map_or(0, |text| text.parse().unwrap());
     let handshake = || -> u64 {
@@ -96,7 +98,7 @@ fn keys_change_without_loss(t: &Topology, device: &str) {
         shown.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     let (before, count) = (handshake(), 10 * seconds + 2);
-    // With a deadline it waits for late answers, and sends on meanwhile: so each is looked for by its number.
+    // With a deadline, ping keeps sending while it waits for late replies. So check each reply by its sequence number.
     let (times, deadline) = (count.to_string(), (2 * seconds + 10).to_string());
     let said = t.run("host", "ping", &["-n", "-i", "0.1", "-c", &times, "-w", &deadline, "10.5.0.2"]).stdout;
     let said = String::from_utf8(said).unwrap();
@@ -105,7 +107,7 @@ fn keys_change_without_loss(t: &Topology, device: &str) {
     assert!(seconds <= 130 || handshake() > before, "the same keys for {seconds} s");
 }
 
-/// The line takes next to nothing, until the socket takes nothing either.
+/// Throttles the uplink until the tunnel's socket blocks, and checks that the tunnel still receives.
 fn it_receives_while_it_cannot_send(t: &Topology, device: &str) {
     let tc = |words: &str| assert!(t.run("host", "tc", &words.split(' ').collect::<Vec<_>>()).status.success());
     let flood = |from, to, count| assert!(t.run(from, "python3", &["-c", FLOOD, to, count]).status.success());
@@ -178,7 +180,7 @@ fn it_speaks_with_a_standard_peer() {
 
     let messages = t.path("messages");
     t.spawn("outside", CAPTURE, &[messages.to_str().unwrap()]);
-    // The standard peer begins.
+    // wireguard-go initiates the handshake.
     until("the peer begins a session", || ping("outside", "10.5.0.1"));
     for (sender, address, receiver) in [("host", "10.5.0.1", "outside"), ("outside", "10.5.0.2", "host")] {
         t.spawn(sender, STREAM, &["send", address]);
@@ -186,7 +188,8 @@ fn it_speaks_with_a_standard_peer() {
         assert_eq!(String::from_utf8_lossy(&heard.stdout).trim(), "True", "from {sender}");
     }
     keys_change_without_loss(&t, &device);
-    // An address that is not the peer's: what it sends from there is dropped. No answer would find back anyway: the device tells.
+    // Packets from a source outside the peer's allowed IPs are dropped. A reply would have no route anyway, so check
+    // the interface's RX counters.
     shell("outside", &format!("ip addr add 10.5.0.9/32 dev {device}"));
     let came = || shell("host", &format!("ip -s -o link show {} | sed 's/.*RX:/RX:/; s/TX:.*//'", mesh.device));
     let before = came();
@@ -195,7 +198,7 @@ fn it_speaks_with_a_standard_peer() {
     assert_eq!(came(), before, "a peer speaks for itself alone");
     assert!(ping("outside", "10.5.0.1"));
     assert_ne!(came(), before, "what it sends as itself is counted");
-    // What is nobody's changes nothing, ends nothing, and comes to nobody. `make mutate` does more of it.
+    // Invalid datagrams must not be delivered or disturb the session. `make mutate` runs more rounds.
     until("messages of each kind", || messages.exists());
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u32>().ok()).unwrap_or(1);
     let (seed, rounds) = (number("SEED"), number("FUZZ_ROUNDS"));
@@ -206,12 +209,12 @@ fn it_speaks_with_a_standard_peer() {
     for (from, to) in [("host", "10.5.0.2"), ("outside", "10.5.0.1")] {
         assert!(ping(from, to) || ping(from, to), "from {from}");
     }
-    // The peer moves: it is followed to where its packets come from.
+    // The peer roams to another port, and the tunnel follows the source of its packets.
     shell("outside", &format!("wg set {device} listen-port {}", PORT + 1));
     until("the peer is heard from elsewhere", || ping("outside", "10.5.0.1"));
     assert!(ping("host", "10.5.0.2"), "and answered there");
     shell("outside", &format!("wg set {device} listen-port {PORT}"));
-    // This end begins, as a successor that has only the key.
+    // Orca's side initiates the handshake, like a restarted netd that has only the key.
     drop(tunnel);
     let _tunnel = open();
     until("this end begins a session", || ping("host", "10.5.0.2"));

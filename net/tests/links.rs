@@ -1,4 +1,4 @@
-//! Networks that are no routed ones: bridge devices, and devices on one of the host's.
+//! Tests the bridge, macvlan and ipvlan network drivers.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -20,7 +20,7 @@ fn links(t: &Topology, name: &str) -> String {
     String::from_utf8(t.run(name, "ip", &["-d", "link"]).stdout).unwrap()
 }
 
-/// Says what it hears by broadcast; then says something itself, and prints the first answer.
+/// Listens on UDP port 9 and replies to each `who` broadcast.
 const HEAR: &str = r#"
 import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
@@ -72,12 +72,12 @@ fn containers_on_a_bridge_device_share_a_link() {
     };
     check();
     assert_eq!(apply(&t, &kernel, &plan).exchanged, 0, "nothing is asked again where nothing has changed");
-    // What only a link has.
+    // Broadcast works only on a shared link.
     t.spawn("b", HEAR, &[]);
     assert_eq!(shout(&t, "a", "10.1.0.255"), "10.1.0.6");
     assert_eq!(shout(&t, "d", "10.3.0.255"), "10.3.0.6");
     assert_eq!(shout(&t, "c", "10.2.0.255"), "TimeoutError");
-    // A daemon that restarts adopts it; who leaves is gone from the link.
+    // A restarted daemon adopts the bridge. A detached container is removed from it.
     let kernel = Network::new(key());
     assert_eq!(apply(&t, &kernel, &plan).adopted, 5);
     check();
@@ -90,7 +90,7 @@ fn containers_on_a_bridge_device_share_a_link() {
     assert!(t.run("host", "nft", &["list", "ruleset"]).stdout.is_empty());
 }
 
-/// Network 9 in the outside's network (VLAN 50 of it with `tagged`), with one container; the others as ever.
+/// Returns the base plan plus macvlan network 9 on `parent`, in the outside machine's subnet, with containers m and n.
 fn macvlan_plan(t: &mut Topology, parent: &str, mode: MacvlanMode) -> NodePlan {
     let mut plan = plan(t);
     let lan = SubnetPlan { subnet: "192.0.2.0/24".parse().unwrap(), gateway: IpAddr::from(OUTSIDE) };
@@ -121,13 +121,14 @@ fn a_container_is_on_the_hosts_own_network() {
     assert_eq!(t.ask("m", "tcp", n, 80), "n 192.0.2.21");
     assert_eq!(t.ask("outside", "tcp", n, 80), format!("n {OUTSIDE}"), "unpublished, as any machine");
     assert_eq!(t.ask("a", "tcp", IpAddr::from([10, 1, 0, 6]), 80), "ConnectionRefusedError", "others are as ever");
-    // Adopted, not made anew: its device keeps its number.
+    // The interface is adopted, not recreated, so it keeps its index.
     let number = |t: &Topology| String::from_utf8(t.run("m", "cat", &["/sys/class/net/eth0/ifindex"]).stdout).unwrap();
     let before = number(&t);
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     assert_eq!(number(&t), before);
-    // A daemon was killed before it took a container off the network: the next one does, and leaves what the container has made.
+    // If a daemon is killed before it detaches a container, the next daemon does it. Interfaces that the container
+    // created are kept.
     let path = plan.attachments.iter().find(|on| on.container == topology::container(21)).unwrap().netns.clone();
     t.ip("m", "link add own0 type veth peer name own1");
     let shed = |wanted: &[&str]| {
@@ -140,7 +141,7 @@ fn a_container_is_on_the_hosts_own_network() {
     let left = links(&t, "m");
     assert!(!left.contains("eth0") && left.contains("own0") && left.contains("lo:"), "{left}");
     apply(&t, &Network::new(key()), &plan);
-    // Who leaves while it runs.
+    // Detach a running container.
     plan.attachments.retain(|on| on.container != topology::container(21));
     assert_eq!(apply(&t, &kernel, &plan).removed, 1);
     assert!(!links(&t, "m").contains("eth0"), "{}", links(&t, "m"));
@@ -152,7 +153,8 @@ fn a_vlans_device_is_made_and_goes_with_its_network() {
     let mut t = Topology::new();
     let tagged = ["link", "add", "link", "eth0", "name", "tagged", "type", "vlan", "id", "50"];
     if !t.run("outside", "ip", &tagged).status.success() {
-        // A kernel without VLANs is told so; what is there already is used all the same.
+        // Without kernel VLAN support, creating the interface fails with a clear error. An existing parent interface is
+        // still usable.
         let made = t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0.50").unwrap_err().to_string());
         assert!(made.contains("create device uplink0.50 of VLAN 50"), "{made}");
         t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0").unwrap());
@@ -180,7 +182,7 @@ fn a_vlans_device_is_made_and_goes_with_its_network() {
     apply(&t, &kernel, &plan);
     assert!(!links(&t, "host").contains("uplink0.50"), "{}", links(&t, "host"));
     assert!(!links(&t, "m").contains("eth0"), "{}", links(&t, "m"));
-    // One that was there stays.
+    // A VLAN interface that already existed is kept.
     t.ip("host", "link add link uplink0 name uplink0.60 type vlan id 60");
     let mut theirs = network(9, false);
     theirs.link = Link::Macvlan { parent: "uplink0.60".into(), mode: MacvlanMode::Bridge };
@@ -196,7 +198,7 @@ fn an_ipvlan_network_is_made_or_refused_by_the_kernel_by_name() {
     let link = Link::Ipvlan { parent: "uplink0".into(), mode: IpvlanMode::L2, flag: IpvlanFlag::Bridge };
     let tried = t.on_host(|| net::netlink::try_ipvlan("uplink0", &link).map_err(|error| error.to_string()));
     if !t.run("host", "ip", &["link", "add", "link", "uplink0", "name", "ipv0", "type", "ipvlan"]).status.success() {
-        // A kernel without ipvlan says so, and nothing is left.
+        // Without kernel ipvlan support, the error says so and no interface is left behind.
         let error = tried.unwrap_err();
         assert!(error.contains("create ipvlan device"), "{error}");
         assert!(!links(&t, "host").contains("orcatry"), "{}", links(&t, "host"));

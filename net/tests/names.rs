@@ -1,4 +1,4 @@
-//! netd: names by asker, reserved ports, a life beyond its daemon's, and its successor.
+//! Tests netd: per-container DNS, port reservation, surviving the daemon, and handover to a successor.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -17,7 +17,7 @@ use topology::{HOST, HOST6, OUTSIDE, Topology, container, dual_plan, key, plan, 
 const RUN_DIR: &str = "ORCA_TEST_NETD_RUN_DIR";
 const TAKEOVER: &str = "ORCA_TEST_NETD_TAKEOVER";
 
-/// Not a test of its own: in a process that [`netd`] starts, this is netd.
+/// Not a real test: runs netd when this binary is re-executed with the command from [`netd`].
 #[test]
 fn netd_process() {
     let Some(run_dir) = std::env::var_os(RUN_DIR) else { return };
@@ -27,7 +27,7 @@ fn netd_process() {
     std::process::exit(0);
 }
 
-/// The command that runs netd on the test's host.
+/// Returns the command that runs netd in the test host's namespace.
 fn netd(t: &Topology) -> std::process::Command {
     let program = std::env::current_exe().unwrap();
     let mut command = t.command("host", program.to_str().unwrap());
@@ -44,7 +44,7 @@ async fn start(t: &Topology) -> Client {
     Client::connect_or_spawn(t.run_dir(), netd(t).into()).await.unwrap()
 }
 
-/// Ends netd with the test, whatever happens.
+/// Shuts netd down when the test ends, even on a panic.
 struct Ended<'a>(&'a Topology);
 
 impl Drop for Ended<'_> {
@@ -58,7 +58,7 @@ impl Drop for Ended<'_> {
     }
 }
 
-/// a and b on network 1, b on 3 too, c on 2, d on the internal 3.
+/// Returns DNS tables in which a and b are on network 1, c is on network 2, and b and d are on the internal network 3.
 fn tables(t: &Topology) -> Tables {
     let zone = |n: u8, names: &[(&str, u8)]| {
         let mut zone = Zone::new(format!("net{n}"), format!("10.{n}.0.0/24").parse().unwrap(), None);
@@ -111,8 +111,9 @@ fn status(t: &Topology, from: &str, arguments: &str) -> String {
     status.unwrap_or("no answer").to_owned()
 }
 
-/// An upstream that answers every question with 198.51.100.1, over UDP; before that comes what somebody else might send in its name, with
-/// another number, to another question, as a question or cut off.
+/// An upstream UDP DNS server that answers every query with 198.51.100.1.
+///
+/// It first sends forged responses that have the wrong ID, the wrong question or the query flag, or are truncated.
 const UPSTREAM: &str = r#"
 import random, socket
 r = random.Random(1)
@@ -163,8 +164,10 @@ fn names_are_answered_by_asker() {
     assert_eq!(status(&t, "a", "+time=8 elsewhere.example"), "SERVFAIL");
 }
 
-/// A name server in a container that asks whatever it is asked at the container's own server, as a forwarder with Docker's usual
-/// configuration does. For `count.example` it says how often it was asked for other names.
+/// A DNS server in a container that forwards every query to 127.0.0.11, like a forwarder with the usual Docker
+/// configuration.
+///
+/// For `count.example`, the last octet of the response is the number of queries that it has forwarded.
 const CIRCLE: &str = r#"
 import socket
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind(('10.1.0.5', 5300)); print('ready', flush=True)
@@ -195,7 +198,7 @@ fn a_question_that_comes_back_is_not_asked_again() {
     assert_eq!(dig(&t, "a", "count.example"), ["198.51.100.1"], "once");
 }
 
-/// A name server of a container's own: answers every question on all its addresses with 203.0.113.9, over UDP.
+/// A container's own DNS server. It binds port 53 on all addresses and answers every UDP query with 203.0.113.9.
 const OWN_SERVER: &str = r#"
 import socket
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind(('0.0.0.0', 53))
@@ -212,7 +215,7 @@ fn a_container_may_have_a_name_server_of_its_own() {
     let plan = plan(&mut t);
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
     let _ended = Ended(&t);
-    // Whichever of the two comes first.
+    // Both start orders must work: the container's server first, and netd first.
     let own = t.spawn("a", OWN_SERVER, &[]);
     let tables = tables(&t);
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
@@ -227,13 +230,13 @@ fn a_container_may_have_a_name_server_of_its_own() {
     t.kill(own);
     t.spawn("a", OWN_SERVER, &[]);
     check(&t);
-    // A netd that was killed has a successor with other ports.
+    // After netd is killed, its successor listens on different ports.
     let pid = block_on(async { Client::connect(t.run_dir()).await.unwrap().pid() });
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid as i32), nix::sys::signal::Signal::SIGKILL).unwrap();
     block_on(async { while Client::connect(t.run_dir()).await.is_ok() {} });
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     check(&t);
-    // Whoever tracks connections in the container sees questions and answers as one.
+    // Connection tracking in the container sees a query and its response as one connection.
     let stateful = "table ip t { chain i { type filter hook input priority 0; policy drop; ct state established accept; ct state new accept; }; \
                     chain o { type filter hook output priority 0; policy drop; ct state new,established accept; }; }";
     assert!(t.run("a", "nft", &[stateful]).status.success());
@@ -291,7 +294,7 @@ fn wait_until(what: &str, done: impl Fn() -> bool) {
 fn what_the_packet_filter_cannot_lead_is_relayed() {
     let mut t = Topology::new();
     let mut plan = dual_plan(&mut t);
-    // 8082 leads to f, which has IPv4 alone; 8083 is on ::1 alone; 8084 has no backend.
+    // 8082 forwards to f, which is IPv4-only. 8083 is published only on ::1. 8084 has no backend.
     let four = SocketAddr::from(([10, 2, 0, 10], 80));
     let six = SocketAddr::new("fd00:4::9".parse().unwrap(), 80);
     for protocol in [Protocol::Tcp, Protocol::Udp] {
@@ -314,7 +317,8 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
     let report = block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     assert_eq!(report, net::netd::Report::default());
     let local = std::net::Ipv6Addr::LOCALHOST;
-    // Who asks takes an answer from whom it has asked alone, whichever address the host would rather speak from.
+    // A client accepts replies only from the address that it sent to, even if the host would prefer another source
+    // address.
     let other = "2001:db8::3".parse::<std::net::Ipv6Addr>().unwrap();
     t.ip("host", &format!("addr add {other}/64 dev uplink0 nodad"));
     let check = || {
@@ -329,7 +333,8 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
         assert_eq!(t.ask("host", "tcp", local, 8084), "ConnectionRefusedError");
     };
     check();
-    // A successor serves the same sockets, and the predecessor does not take them along. What it relays already goes on.
+    // The successor takes over the listening sockets, and the predecessor does not close them. Connections that the
+    // predecessor already proxies keep working.
     let connect = || t.on_host(|| std::net::TcpStream::connect((local, 8085)).unwrap());
     let mut connections = [connect(), connect()];
     connections.iter_mut().for_each(talk);
@@ -340,7 +345,7 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
     connections.iter_mut().for_each(talk);
     check();
     assert!(runs(first), "it has connections");
-    // Without backends the port is still held, and refuses.
+    // A port without backends stays reserved and refuses connections.
     let mut idle = tables;
     idle.relayed.clear();
     idle.datagrams.clear();
@@ -362,7 +367,7 @@ fn netd_outlives_its_daemon_and_hands_over_to_its_successor() {
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
     let _ended = Ended(&t);
     let tables = Tables { ports: Tables::new(resolve::Tables::default(), &plan).ports, ..tables(&t) };
-    // The client, which is all there is of a daemon here, ends with this block.
+    // The client stands in for the daemon, and disconnects at the end of this block.
     let first = block_on(async {
         let mut client = start(&t).await;
         client.set_tables(&tables).await.unwrap();

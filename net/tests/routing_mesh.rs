@@ -1,4 +1,4 @@
-//! Two nodes with a real mesh: published ports behind host firewalls, and what a hostile node can send.
+//! Tests with two nodes and a real mesh: published ports behind host firewalls, and what a hostile node can send.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -18,11 +18,13 @@ const UFW: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/ufw.rules
 /// The published ports of the task on the host, and of the task on the other node.
 const LOCAL: u16 = 8081;
 const REMOTE: u16 = 8090;
-/// The ids of the host, of the other node, and of a node that is only named.
+/// The IDs of the host, of the other node, and of a third node that exists only as a peer entry.
 const NODES: [u128; 3] = [7, 2, 3];
 
-/// Counts the first packets of connections as they arrive from the client and as they are re-injected. The quota is a fuse: it ends a
-/// loop before that can occupy a CPU. The table has no input chain, so Orca does not take it for a firewall.
+/// Counts the first packets of connections as they arrive from the client and as they are re-injected.
+///
+/// The quota stops a packet loop before it can saturate a CPU. The table has no input chain, so Orca does not treat it
+/// as a firewall.
 const PROBE: &str = "nft -f - <<END
 table inet probe {
     counter arrived { }
@@ -57,7 +59,8 @@ fn mesh(node: u128, peers: Vec<Peer>) -> Mesh {
     Mesh { device: key.mesh(), port: 2378, mtu: 1420, peers, ingress: Some(Ingress { device: key.ingress(), node }) }
 }
 
-/// The host with task a, the node "outside" with task r, and a client on another link of the host.
+/// A two-node cluster: the host with task a, and the node "outside" with task r. A client is attached to another link
+/// of the host.
 struct Cluster {
     ends: [End; 2],
     network: Network,
@@ -102,7 +105,7 @@ impl Cluster {
         let (network_id, unknown) = (plan.networks[0].id, MeshKey::new([9; 32]));
         let forwarded =
             [Protocol::Tcp, Protocol::Udp].map(|protocol| (protocol, REMOTE, host_mesh(unknown).peers[0].zone));
-        // The remote node also has a task with the address of the local one, which must not get that one's clients.
+        // The remote node also has a task with the local task's address. It must not receive the local task's clients.
         let away = remote.into_iter().chain(local).map(|address| (address, forwarded.into())).collect();
         let crossing = Crossing { away, here: [(local[0], Protocol::Udp, 99)].into() };
         let foreign = [(network_id, [leased, third].concat())].into();
@@ -145,14 +148,15 @@ impl Cluster {
         assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
     }
 
-    /// Asks both tasks over TCP and UDP, IPv4 and IPv6. The first four answers are from the local task.
+    /// Sends requests to both tasks over TCP and UDP, IPv4 and IPv6. The first four responses are from the local task.
     fn ask(&self, from: &str) -> [String; 8] {
         let addresses = |(kind, port)| [IpAddr::from(HOST), HOST6.into()].map(|to| (from, kind, to, port));
         let asks = [("tcp", LOCAL), ("udp", LOCAL), ("tcp", REMOTE), ("udp", REMOTE)].map(addresses);
         self.t.ask_all(asks.concat().try_into().unwrap())
     }
 
-    /// Checks that clients outside and on the host are served, and how often packets are re-injected.
+    /// Checks that external and local clients are served, and that each external packet is re-injected `reinjections`
+    /// times.
     fn serves(&self, script: &str, reinjections: u64) {
         self.load(script);
         let expected =
@@ -188,7 +192,7 @@ impl Cluster {
     }
 }
 
-/// A script that loads a harmless input rule and these chains.
+/// Returns a script that loads a harmless input rule and the given chains.
 fn nft(chains: &[&str]) -> String {
     let chains = chains.iter().enumerate().map(|(number, chain)| format!("chain c{number} {{ type {chain}; }};"));
     let input = "chain in { type filter hook input priority 0; ip saddr 198.51.100.77 drop; };";
@@ -240,11 +244,11 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
     cluster.blocks(&nft(&[notrack]), 1);
     let no_nat = "nat hook prerouting priority -110; iif lo meta l4proto { tcp, udp } redirect";
     cluster.blocks(&nft(&[mark, no_nat]), 1);
-    // The client's packets are tracked in another zone than their copies.
+    // The client's packets are tracked in a different conntrack zone than their copies.
     cluster.load(&nft(&["filter hook prerouting priority -400; iifname lan0 ct zone set 5"]));
     cluster.ask("client");
     assert!(cluster.t.take_counter("reinjected") <= cluster.t.take_counter("arrived"));
-    // The host's last word counts, however late it comes.
+    // A host input rule applies even at a very late priority.
     cluster
         .blocks(&nft(&["filter hook input priority 5000; meta l4proto { tcp, udp } th dport { 8081, 8090 } drop"]), 0);
 
@@ -261,7 +265,7 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
     cluster.blocks(&nft(&[mark]), 0);
 }
 
-/// An IPv4 datagram to port 99, without a UDP checksum.
+/// Builds an IPv4 datagram to port 99, without a UDP checksum.
 fn datagram(source: [u8; 4], to: [u8; 4], payload: &[u8]) -> Vec<u8> {
     let length = |header: u8| header + u8::try_from(payload.len()).unwrap();
     let mut packet = [&[0x45, 0, 0, length(28), 0, 0, 0, 0, 64, 17, 0, 0][..], &source, &to].concat();
@@ -304,7 +308,8 @@ fn a_node_sends_only_from_its_own_addresses_and_into_its_own_networks() {
         only_the_control_arrives(to);
     }
 
-    // As the entry node of a published port it may name any client, but reaches only published target ports, and never as loopback.
+    // As the entry node of a published port, the hostile node may use any client address except loopback. It can reach
+    // only published target ports.
     let table = hostile.peers[0].zone.mark();
     t.sh(
         "outside",

@@ -1,4 +1,4 @@
-//! Who meets whom, in real namespaces.
+//! Tests connectivity and isolation in real network namespaces.
 #![allow(clippy::unwrap_used)]
 
 mod topology;
@@ -12,8 +12,9 @@ use net::plan::{Family, NodePlan, PortPlan};
 use net::ruleset::Ruleset;
 use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_plan, ip, key, plan, port, vip};
 
-/// Lines of a table's text in a form that does not depend on how nft sorts and wraps elements, and on what it leaves out:
-/// a reset implies TCP, and port unreachable is what `reject` means.
+/// Splits a table's text into lines that do not depend on how nft sorts and wraps elements.
+///
+/// Also removes the parts that nft omits: a TCP reset implies the protocol, and `reject` defaults to port unreachable.
 fn normal(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let flat = text
@@ -89,7 +90,7 @@ fn networks_are_isolated_and_ports_are_published() {
     let b = t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", OUTSIDE, 99);
 
-    // Networks.
+    // Traffic within and between networks.
     assert_eq!(t.ask("a", "tcp", ip("10.1.0.6"), 80), "b 10.1.0.5");
     assert_eq!(t.ask("b", "udp", ip("10.1.0.5"), 80), "a 10.1.0.6");
     assert_eq!(t.ask("b", "tcp", ip("10.3.0.8"), 80), "d 10.3.0.6");
@@ -99,7 +100,7 @@ fn networks_are_isolated_and_ports_are_published() {
     assert_eq!(t.ask_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
     assert_eq!(t.ask("host", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.1", "the host speaks as the gateway");
 
-    // The outside.
+    // Traffic to and from the outside.
     assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "masqueraded");
     assert_eq!(t.ask("d", "tcp", OUTSIDE, 99), "OSError", "internal");
     let route = ["route", "add", "default", "via", "169.254.1.1", "dev", "eth0", "onlink"];
@@ -126,12 +127,12 @@ fn networks_are_isolated_and_ports_are_published() {
     assert_eq!(t.ask("a", "tcp", HOST, 8081), "a 10.1.0.1", "hairpin to itself appears as the gateway");
     assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1");
 
-    // Virtual addresses.
+    // VIPs.
     let answers = t.ask_often("a", "tcp", ip("10.1.0.2"), 80, 40);
     assert!(answers.iter().any(|x| x == "a 10.1.0.1") && answers.iter().any(|x| x == "b 10.1.0.5"), "{answers:?}");
     assert!(t.ask_often("host", "udp", ip("10.1.0.2"), 80, 4).iter().all(|x| x.ends_with("10.1.0.1")));
 
-    // Who is to stay with a backend does, and others find the other one.
+    // With affinity, each client stays with one backend, and different clients reach both backends.
     let by_chance = plan.clone();
     plan.vips[0].affinity = true;
     plan.ports.iter_mut().for_each(|port| port.affinity = true);
@@ -153,7 +154,7 @@ fn networks_are_isolated_and_ports_are_published() {
     plan = by_chance;
     apply(&t, &network, &plan);
 
-    // One backend goes, then the other.
+    // Remove one backend, then the other.
     t.kill(b);
     plan.vips = vec![vip(&[5])];
     plan.ports[0] = port(model::Protocol::Tcp, 8080, &[(5, 80)]);
@@ -182,8 +183,10 @@ fn networks_are_isolated_and_ports_are_published() {
     }
 }
 
-/// SCTP by hand, whatever the kernel speaks itself (RFC 9260): `serve NAME` answers who begins an association with `NAME CLIENT-ADDRESS` in
-/// the cookie, `ask ADDRESS PORT [OWN-PORT]` prints that, or the error's name.
+/// A minimal SCTP handshake over raw sockets, which needs no kernel SCTP support (RFC 9260).
+///
+/// `serve NAME` answers an INIT with `NAME CLIENT-ADDRESS` in the cookie. `ask ADDRESS PORT [OWN-PORT]` prints that
+/// cookie, or the name of the error.
 const SCTP: &str = r#"
 import os, socket, struct, sys
 def crc(data):
@@ -234,11 +237,11 @@ fn sctp_is_led_as_the_others() {
     assert_eq!(ask("outside", HOST, "5060"), format!("a {OUTSIDE}"), "published");
     assert_eq!(ask("outside", HOST, "5061"), "ConnectionRefusedError", "without a backend");
     assert_eq!(ask("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "by the virtual address");
-    // Nobody else can take the port where the kernel has such sockets; where it has none, that is what is said.
+    // The port can be reserved if the kernel supports SCTP sockets. Otherwise binding reports that SCTP is unsupported.
     let bound = t.on_host(|| net::netd::can_bind(model::Protocol::Sctp, (HOST, 5060).into()));
     let speaks = std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP");
     assert_eq!(bound.map_err(|error| error.kind()), if speaks { Ok(()) } else { Err(ErrorKind::Unsupported) });
-    // One client port throughout: it is led on as soon as its backend is gone.
+    // Use one client port throughout. The flow moves to the new backend as soon as the old one is removed.
     let again = || ask_by("outside", HOST, &["5060", "9999"]);
     assert_eq!(again(), format!("a {OUTSIDE}"));
     plan.ports[0] = port(model::Protocol::Sctp, 5060, &[(6, 80)]);
@@ -268,7 +271,7 @@ fn ipv6_is_as_ipv4() {
     }
     t.serve("outside", OUTSIDE6, 99);
 
-    // Networks. Neighbours are found although nobody but an address's owner may speak from it.
+    // Traffic within and between networks. Neighbour discovery works despite the anti-spoofing rules.
     assert_eq!(t.ask("a", "tcp", six("fd00:1::6"), 80), "b fd00:1::5");
     assert_eq!(t.ask("b", "udp", six("fd00:1::5"), 80), "a fd00:1::6");
     assert_eq!(t.ask("b", "tcp", six("fd00:3::8"), 80), "d fd00:3::6");
@@ -281,7 +284,7 @@ fn ipv6_is_as_ipv4() {
     assert!(took < Duration::from_secs(3), "at once, not after {took:?}");
     assert!(t.run("f", "ip", &["-6", "addr", "show", "dev", "eth0"]).stdout.is_empty());
 
-    // The outside.
+    // Traffic to and from the outside.
     for from in ["a", "e"] {
         assert_eq!(t.ask(from, "tcp", OUTSIDE6, 99), format!("outside {HOST6}"), "masqueraded");
     }
@@ -291,7 +294,7 @@ fn ipv6_is_as_ipv4() {
     t.ip("outside", "route add fd00::/16 via 2001:db8::1");
     assert_eq!(t.ask("outside", "tcp", six("fd00:1::5"), 80), "TimeoutError", "unpublished");
 
-    // Published ports, with the client's own address.
+    // Published ports preserve the client's address.
     for kind in ["tcp", "udp"] {
         assert_eq!(t.ask("outside", kind, HOST6, 8080), format!("a {OUTSIDE6}"));
         assert!(t.ask("host", kind, HOST6, 8080).starts_with("a "));
@@ -299,12 +302,12 @@ fn ipv6_is_as_ipv4() {
     }
     assert_eq!(t.ask("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin to itself appears as the gateway");
 
-    // A source that is another's.
+    // A spoofed source address is dropped.
     t.ip("c", "addr add fd00:1::5/128 dev eth0 nodad");
     t.ip("c", "route add fd00:1::6 via fe80::1 dev eth0 src fd00:1::5");
     assert_eq!(t.ask("c", "tcp", six("fd00:1::6"), 80), "TimeoutError");
 
-    // Nothing stays, nor is anything done twice.
+    // Applying the plan again creates nothing, and teardown leaves nothing behind.
     let report = apply(&t, &Network::new(key()), &plan);
     assert_eq!((report.attached, report.adopted), (0, 7));
     t.on_host(|| network.teardown_all().unwrap());
@@ -346,7 +349,7 @@ fn a_spoofed_source_is_dropped() {
     let route = ["route", "add", "10.1.0.6", "via", "169.254.1.1", "dev", "eth0", "onlink", "src", "10.1.0.5"];
     assert!(t.run("c", "ip", &route).status.success());
     assert_eq!(t.ask("c", "tcp", ip("10.1.0.6"), 80), "TimeoutError");
-    // From outside, to a published port: no connection is as much as begun.
+    // A spoofed packet from outside to a published port does not even create a conntrack entry.
     let known = |source: &str| {
         let found = t.run("host", "conntrack", &["-L", "-p", "udp", "--orig-src", source]);
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
@@ -378,7 +381,7 @@ fn a_network_may_keep_its_containers_apart_and_their_addresses_as_they_are() {
     assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), "outside 10.1.0.5", "not masqueraded");
 }
 
-/// What one more container costs, in bytes exchanged with the kernel: the same beside few as beside many.
+/// Adding a container exchanges the same number of bytes with the kernel, regardless of how many containers exist.
 #[test]
 fn one_more_container_costs_the_same_however_many_there_are() {
     const BESIDE: [u8; 3] = [5, 20, 60];
@@ -401,24 +404,24 @@ fn one_more_container_costs_the_same_however_many_there_are() {
     }
     assert_eq!(costs.len(), BESIDE.len());
     assert!(costs.iter().all(|cost| *cost == costs[0]), "bytes beside {BESIDE:?} containers: {costs:?}");
-    // Going costs nothing that grows either.
+    // The cost of removing a container does not grow either.
     plan.attachments.pop();
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
     assert!(!report.table_replaced && report.exchanged < costs[0], "{report:?}");
-    // That is news, as whatever goes. An audit that finds everything in its place changes nothing.
+    // Every removal triggers a change notification, so consume it. An audit that finds no drift changes nothing.
     t.on_host(|| network.may_have_drifted());
     let audits = t.on_host(|| [(); 2].map(|()| network.audit(&plan).unwrap()));
     assert!(audits.iter().all(|report| report.drift.is_empty() && !report.table_replaced && report.attached == 0));
     assert!(!t.on_host(|| network.may_have_drifted()));
 }
 
-/// What Docker makes (`iptables -P FORWARD DROP` and its chains), with a denial of the administrator's own in it.
+/// Creates Docker's rules (`iptables -P FORWARD DROP` and its chains), plus one deny rule from an administrator.
 const DOCKER: &str = "iptables-nft -P FORWARD DROP && iptables-nft -N DOCKER-USER && iptables-nft -N DOCKER-FORWARD && \
     iptables-nft -A FORWARD -j DOCKER-USER && iptables-nft -A FORWARD -j DOCKER-FORWARD && \
     iptables-nft -A DOCKER-FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT && \
     iptables-nft -A DOCKER-USER -s 10.1.0.6/32 -d 192.0.2.2/32 -j DROP";
-/// What firewalld's nftables backend ends its forward chain with.
+/// Creates a forward chain that ends like the one of firewalld's nftables backend.
 const FIREWALLD: &str = "nft 'table inet firewalld { chain filter_FORWARD { type filter hook forward priority 10; policy accept; \
     ct state established,related accept; ct status dnat accept; reject with icmpx admin-prohibited; }; }'";
 
@@ -445,7 +448,7 @@ fn others_drop_policies_are_passed_and_their_denials_kept() {
         assert!(!t.ask("c", "tcp", ip("10.1.0.5"), 80).starts_with("a "), "who meets whom is our own table's to say");
     };
     check();
-    // Rules that others add later decide first: the audit moves behind them.
+    // Rules that other programs append later take precedence, because the audit moves Orca's rules after them.
     shell("iptables-nft -A FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 1);
     assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 0, "all is in its place");
@@ -456,7 +459,7 @@ fn others_drop_policies_are_passed_and_their_denials_kept() {
     shell(FIREWALLD);
     let report = t.on_host(|| network.audit(&plan).unwrap());
     assert!(report.passage.unwrap().closed.contains("firewalld filter_FORWARD"));
-    // A rule of the administrator's has the last word.
+    // An administrator's rule for Orca's interfaces overrides the reject.
     shell(&format!("nft insert rule inet firewalld filter_FORWARD iifname '\"{}*\"' accept", key().device_prefix()));
     let report = t.on_host(|| network.audit(&plan).unwrap());
     assert!(report.passage.unwrap().closed.is_empty());

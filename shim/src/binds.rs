@@ -1,11 +1,12 @@
-//! Binds that no runtime can make as they are meant. The shim puts them right once the container is made, before anything of
-//! its image runs:
-//! - those of shared propagation, below which container and host see each other's mounts. The shim's mount namespace only
-//!   receives the host's mounts, and so does what a runtime binds in it; these trees are taken while they are the host's own;
-//! - the host's /dev under libcontainer, which would make its devices and links in it;
-//! - private ones under libcontainer, which heeds no propagation: whatever it binds receives the host's later mounts.
+//! Bind mounts that runtimes cannot set up correctly. The shim fixes them after the container is created and before any
+//! code from the image runs:
+//! - Binds with shared propagation, below which the container and the host see each other's mounts. The shim's mount
+//!   namespace only receives mounts from the host, and so does anything that a runtime binds in it. These trees are
+//!   therefore cloned while the shim is still in the host's mount namespace.
+//! - A bind of the host's `/dev`, in which libcontainer would create its device nodes and symlinks.
+//! - Private binds. libcontainer ignores propagation options, so its binds would receive the host's later mounts.
 //!
-//! Targets may be inside volumes that other containers modify, so no symlink is followed in them.
+//! Targets may be inside volumes that other containers modify, so no symlink in a target is followed.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -24,7 +25,8 @@ use crate::shared::among_mounts_of;
 use crate::users::{UNCHANGED, set_attributes};
 
 const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
-/// Options of a mount; with an `r` before them they hold for all below it, too. (runtime specification, "Linux mount options")
+/// Mount options and their attribute flags. An `r` prefix applies the option recursively (OCI runtime spec, "Linux
+/// mount options").
 const ATTRIBUTES: [(&str, u64); 4] = [
     ("ro", libc::MOUNT_ATTR_RDONLY),
     ("nosuid", libc::MOUNT_ATTR_NOSUID),
@@ -32,24 +34,24 @@ const ATTRIBUTES: [(&str, u64); 4] = [
     ("noexec", libc::MOUNT_ATTR_NOEXEC),
 ];
 
-/// What waits for its container.
+/// The bind mounts to fix once the container has been created.
 pub struct Binds(Vec<Bind>);
 
 struct Bind {
-    /// Its position among the configuration's mounts.
+    /// Index into the configuration's mounts.
     index: usize,
-    /// What belongs at the target; `None`: what the runtime has bound there, apart from the host.
+    /// The mount tree to attach at the target. If `None`, the runtime's bind is kept and made private.
     tree: Option<OwnedFd>,
     target: String,
-    /// What else is mounted below the target, and stays as it is.
+    /// Other mounts below the target, which must be preserved.
     within: Vec<String>,
 }
 
 impl Binds {
-    /// Takes them, in the host's mount namespace.
+    /// Collects the binds that need fixing and clones their mount trees. Must be called in the host's mount namespace.
     ///
     /// # Errors
-    /// If one cannot be had, or mounts below it would not be seen on the other side.
+    /// Fails if a source cannot be cloned, or if the source of a shared bind is not on a shared mount.
     pub fn take(view: &View, spec: &ShimSpec) -> Result<Self> {
         let mut binds = Vec::new();
         for (index, mount) in view.mounts().iter().enumerate() {
@@ -64,13 +66,13 @@ impl Binds {
         Ok(Self(binds))
     }
 
-    /// Records the targets, once the configuration's `mounts` are resolved.
+    /// Records the targets once the configuration's `mounts` have been resolved.
     ///
     /// # Errors
-    /// Fails if something is mounted below a shared bind.
+    /// Fails if another mount is below a shared bind.
     pub fn locate(&mut self, mounts: &[MountView]) -> Result<()> {
         for bind in &mut self.0 {
-            // What was mounted before is covered.
+            // Earlier mounts are hidden by this bind, so only later ones matter.
             let Some((mount, later)) = mounts.get(bind.index..).and_then(<[_]>::split_first) else { continue };
             let stays = |later: &&MountView| bind.tree.is_some() || (later.is_bind() && !later.is_private());
             bind.within = within(&mount.destination, later.iter().filter(stays));
@@ -82,11 +84,8 @@ impl Binds {
         Ok(())
     }
 
-    /// Puts them into the container of process `pid`, in the places of what its runtime has mounted there, and parts private
-    /// ones from the host.
-    ///
-    /// # Errors
-    /// What the kernel refuses.
+    /// Replaces the runtime's mounts in the container of process `pid` with the cloned trees, and makes private binds
+    /// private.
     pub fn place(&self, pid: i32) -> Result<()> {
         if self.0.is_empty() {
             return Ok(());
@@ -101,11 +100,11 @@ impl Binds {
 impl Bind {
     fn place(&self, root: &Rootfs) -> io::Result<()> {
         let within: Vec<OwnedFd> = self.within.iter().map(|path| clone_tree(root, path)).collect::<io::Result<_>>()?;
-        // What goes here must not go on the host.
+        // Make the mount private first, so that the unmounts below do not propagate to the host.
         let alone = libc::mount_attr { propagation: libc::MS_PRIVATE, ..UNCHANGED };
         let mounted = root.open_resolved(&self.target).map_err(io::Error::from);
         if let Err(error) = mounted.and_then(|mounted| set_attributes(&mounted, libc::AT_RECURSIVE, alone)) {
-            // Something else is mounted over it: nobody sees what is there.
+            // Another mount hides the target, so its propagation does not matter.
             let is_covered = matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOENT | Errno::NOTDIR));
             return if is_covered && self.tree.is_none() { Ok(()) } else { Err(error) };
         }
@@ -125,7 +124,8 @@ fn clone_tree(root: &Rootfs, path: &str) -> io::Result<OwnedFd> {
     Ok(open_tree(root.open_resolved(path)?, "", CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::AT_EMPTY_PATH)?)
 }
 
-/// umount2(2) takes no descriptor, so the working directory stands in for one. Leaving the mount namespace resets it.
+/// Unmounts `path` inside `root`. umount2(2) takes no file descriptor, so the working directory stands in for one.
+/// Leaving the mount namespace resets the working directory.
 fn unmount(root: &Rootfs, path: &str) -> io::Result<()> {
     let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
     rustix::process::fchdir(root.open_resolved(parent)?)?;
@@ -138,17 +138,18 @@ fn attach(root: &Rootfs, tree: &OwnedFd, path: &str) -> io::Result<()> {
     Ok(move_mount(tree, "", &target, "", flags)?)
 }
 
-/// Has who asks the host's /dev for a new terminal get one of the container's, which are mounted there.
+/// Mounts the container's `pts/ptmx` over `ptmx` in the host's `/dev`, so that new terminals are allocated from the
+/// container's devpts.
 fn lead_to_terminals(root: &Rootfs, devices: &str) -> io::Result<()> {
     let (asked, own) = (format!("{devices}/ptmx"), format!("{devices}/pts/ptmx"));
-    // Where it is a link it leads there.
+    // If `ptmx` is a symlink, it already points to `pts/ptmx`.
     if root.open_resolved(&asked).is_err() || root.open_resolved(&own).is_err() {
         return Ok(());
     }
     attach(root, &clone_tree(root, &own)?, &asked)
 }
 
-/// The mounts below `target`, without those that lie in one of them.
+/// Returns the mount points below `target`, except those nested in another returned mount.
 fn within<'a>(target: &str, later: impl Iterator<Item = &'a MountView>) -> Vec<String> {
     let is_below = |path: &str, other: &str| path.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'));
     let mut within: Vec<String> = Vec::new();
@@ -160,12 +161,12 @@ fn within<'a>(target: &str, later: impl Iterator<Item = &'a MountView>) -> Vec<S
     within
 }
 
-/// A copy of what is mounted at its source; a shared one belongs together with the host's.
+/// Clones the mount tree at the source of `mount`. The clone of a shared bind stays in the host's peer group.
 fn tree(mount: &MountView) -> Result<OwnedFd> {
     let recursive = if mount.has("rbind") { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
     let tree = open_tree(CWD, &mount.source, CLONE | recursive).map_err(ShimError::io("open", &mount.source))?;
     if !mount.is_shared() {
-        // Or what the container has below it would be mounted on the host.
+        // Otherwise the container's mounts below this bind would propagate to the host.
         let propagation = if mount.is_private() { libc::MS_PRIVATE } else { libc::MS_SLAVE };
         set_attributes(&tree, libc::AT_RECURSIVE, libc::mount_attr { propagation, ..UNCHANGED })
             .map_err(ShimError::io("part from the host", &mount.source))?;
@@ -181,12 +182,13 @@ fn tree(mount: &MountView) -> Result<OwnedFd> {
     Ok(tree)
 }
 
-/// As Docker does: where the host's mount is not shared, the container's mounts would be seen by nobody else.
+/// Checks that `source` is on a shared mount, as Docker does. Otherwise the container's mounts would not propagate to
+/// the host.
 fn check_shared(source: &Path) -> Result<()> {
     let status = statx(CWD, source, AtFlags::empty(), StatxFlags::MNT_ID).map_err(ShimError::io("inspect", source))?;
     let table = std::fs::read("/proc/self/mountinfo").map_err(ShimError::io("read", "/proc/self/mountinfo"))?;
     let table = String::from_utf8_lossy(&table);
-    // ID PARENT DEVICE ROOT PLACE OPTIONS [shared:N] [master:N] - … (proc(5))
+    // ID PARENT DEVICE ROOT MOUNT_POINT OPTIONS [shared:N] [master:N] - … (proc(5))
     let mut mounts = table.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     let id = status.stx_mnt_id.to_string();
     match mounts.find(|fields| fields.first() == Some(&id.as_str())) {

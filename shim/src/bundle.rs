@@ -1,4 +1,4 @@
-//! The bundle directory: reading what the agent wrote, leaving what the agent will read.
+//! The bundle directory, through which the agent and the shim exchange files.
 
 use std::io::{self, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,20 +11,17 @@ use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, Mode, OFlags, fallocat
 use crate::error::{Result, ShimError};
 
 const RESERVE: &str = ".exit.json.tmp";
-/// More than the largest exit record.
+/// Disk space reserved for the exit record. Larger than any record.
 const RESERVED_BYTES: u64 = 4096;
 
-/// An open bundle directory. Files are reached through its descriptor, so path lengths and renames don't matter.
+/// An open bundle directory. Files are accessed through its file descriptor, so long paths and renames do not matter.
 pub struct Bundle {
     dir: OwnedFd,
     path: PathBuf,
 }
 
 impl Bundle {
-    /// Opens the directory at `path` (made absolute).
-    ///
-    /// # Errors
-    /// If it isn't a directory that can be opened.
+    /// Opens the bundle directory at `path`, which is made absolute.
     pub fn open(path: &Path) -> Result<Self> {
         let path = std::path::absolute(path).map_err(ShimError::io("resolve", path))?;
         let dir = rustix::fs::open(&path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
@@ -32,16 +29,13 @@ impl Bundle {
         Ok(Self { dir, path })
     }
 
-    /// The directory.
+    /// Returns the absolute path of the bundle directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The whole of file `name`.
-    ///
-    /// # Errors
-    /// If it can't be read.
+    /// Reads the entire file `name` from the bundle.
     pub fn read(&self, name: &str) -> Result<Vec<u8>> {
         let path = self.path.join(name);
         let fd = openat(&self.dir, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
@@ -51,10 +45,10 @@ impl Bundle {
         Ok(bytes)
     }
 
-    /// `shim.json`, checked for its version.
+    /// Reads `shim.json` and checks its version.
     ///
     /// # Errors
-    /// If it is missing, malformed or of a later version.
+    /// Fails if the file is missing, malformed or from a newer release.
     pub fn spec(&self) -> Result<ShimSpec> {
         let spec: ShimSpec = serde_json::from_slice(&self.read(SPEC_FILE)?)
             .map_err(|source| ShimError::Json { path: self.path.join(SPEC_FILE), source })?;
@@ -64,17 +58,19 @@ impl Bundle {
         Ok(spec)
     }
 
-    /// Whether file `name` exists.
+    /// Returns whether the file `name` exists in the bundle.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         rustix::fs::statat(&self.dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok()
     }
 
-    /// Takes the bundle's lock; it is held until the descriptor is dropped or the process ends, and not inherited by
-    /// children (fcntl locks aren't; flock would be held by a container's process that has not executed yet).
+    /// Locks the bundle until the returned descriptor is dropped or the process exits.
+    ///
+    /// This is an fcntl lock, which children do not inherit. With flock, a container process that has not called exec
+    /// yet would also hold the lock.
     ///
     /// # Errors
-    /// [`ShimError::Locked`] if a living shim has it.
+    /// Returns [`ShimError::Locked`] if a running shim holds the lock.
     pub fn lock(&self) -> Result<OwnedFd> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let fd = openat(&self.dir, LOCK_FILE, flags, Mode::RUSR | Mode::WUSR)
@@ -86,14 +82,11 @@ impl Bundle {
         }
     }
 
-    /// Listens on the bundle's socket, which only root may connect to.
-    ///
-    /// # Errors
-    /// If it can't be bound.
+    /// Listens on the Unix socket `name` in the bundle. Only root may connect.
     pub fn listen(&self, name: &str) -> Result<UnixListener> {
         let path = self.path.join(name);
         self.remove(name);
-        // A path of any length fits into sockaddr_un this way.
+        // Going through `/proc/self/fd` makes a bundle path of any length fit into `sockaddr_un`.
         let short = format!("/proc/self/fd/{}/{name}", self.dir.as_raw_fd());
         let before = rustix::process::umask(Mode::RWXG | Mode::RWXO | Mode::XUSR);
         let bound = UnixListener::bind(short);
@@ -103,30 +96,31 @@ impl Bundle {
         Ok(listener)
     }
 
-    /// Removes file `name` if it is there.
+    /// Removes the file `name` if it exists.
     pub fn remove(&self, name: &str) {
-        // What is not there, or can't be removed, does no harm: every reader checks the run generation.
+        // A leftover file is harmless, because every reader checks the run generation.
         let _ = unlinkat(&self.dir, name, AtFlags::empty());
     }
 
-    /// Reserves the disk space of the exit record now, so that a full disk cannot swallow it later.
+    /// Preallocates disk space for the exit record, so that it can be written even if the disk fills up.
     pub fn reserve_exit_record(&self) {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
         if let Ok(fd) = openat(&self.dir, RESERVE, flags, Mode::RUSR | Mode::WUSR) {
-            // Some file systems can't; the record is then written at the end with what space there is.
+            // Some file systems do not support fallocate. The record is then written without a reservation.
             let _ = fallocate(&fd, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES);
         }
     }
 
-    /// Gives the reserve back, when there will be no exit record.
+    /// Releases the reserved disk space when no exit record will be written.
     pub fn release_reserve(&self) {
         self.remove(RESERVE);
     }
 
-    /// Writes the exit record, whole or not at all; `durable` so that it survives a power cut: fsync, rename, fsync of the directory.
+    /// Writes the exit record atomically. If `durable` is set, the file and the directory are also synced, so that the
+    /// record survives a power loss.
     ///
     /// # Errors
-    /// If any of these fails; the caller may try again.
+    /// Fails if the write, the rename or a sync fails. The caller may retry.
     pub fn write_exit_record(&self, record: &ExitRecord, durable: bool) -> Result<()> {
         let path = self.path.join(EXIT_FILE);
         let bytes =
@@ -147,10 +141,7 @@ impl Bundle {
         Ok(())
     }
 
-    /// Writes `bytes` as file `name`, whole or not at all, without waiting for the disk.
-    ///
-    /// # Errors
-    /// If it can't be written.
+    /// Writes `bytes` to the file `name` atomically, without syncing to disk.
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<()> {
         let path = self.path.join(name);
         let temporary = format!(".{name}.tmp");
@@ -161,7 +152,7 @@ impl Bundle {
         renameat(&self.dir, &temporary, &self.dir, name).map_err(ShimError::io("write", &path))
     }
 
-    /// Appends one line to the shim's own log.
+    /// Appends `line` to the shim's diagnostic log, the file `name` in the bundle.
     pub fn complain(&self, name: &str, line: &str) {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND | OFlags::CLOEXEC;
         if let Ok(fd) = openat(&self.dir, name, flags, Mode::RUSR | Mode::WUSR) {
@@ -170,7 +161,7 @@ impl Bundle {
         }
     }
 
-    /// Removes the socket.
+    /// Removes the control socket.
     pub fn unlisten(&self) {
         self.remove(SOCKET_FILE);
     }

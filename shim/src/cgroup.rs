@@ -1,8 +1,9 @@
-//! The container's cgroups, on v1, hybrid and v2 hosts: what the shim does with them itself.
+//! Operations on the container's cgroups, on v1, hybrid and v2 hosts.
 //!
-//! libcontainer makes them and sets the limits. Freezing, signalling, reading ([`stats`]), removing ([`removal`]) and the
-//! device filter of v2 ([`devices`]) are here, because libcontainer's removal is not recursive on v1, its statistics fail
-//! whole when one file is missing, and its filter needs a C library.
+//! libcontainer creates the cgroups and sets the limits. This module implements freezing, signalling, statistics
+//! ([`stats`]), removal ([`removal`]) and the v2 device filter ([`devices`]). libcontainer is not used for these
+//! because its removal is not recursive on v1, its statistics fail entirely if one file is missing, and its device
+//! filter needs a C library.
 
 mod devices;
 mod removal;
@@ -21,16 +22,16 @@ use crate::error::{Result, ShimError};
 const ROOT: &str = "/sys/fs/cgroup";
 const FREEZE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Which cgroups a host has. (cgroups(7))
+/// The host's cgroup mode (cgroups(7)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setup {
-    /// Version 2 only.
+    /// cgroup v2 only.
     Unified,
-    /// Controllers on version 1, perhaps with an empty version 2 hierarchy beside them.
+    /// Controllers on cgroup v1, possibly alongside an empty v2 hierarchy.
     Hybrid,
 }
 
-/// One container's directories in all hierarchies.
+/// A container's cgroup directories in all hierarchies.
 #[derive(Debug)]
 pub struct Cgroup {
     setup: Setup,
@@ -39,12 +40,12 @@ pub struct Cgroup {
 
 #[derive(Debug)]
 struct Directory {
-    /// Comma-separated as in the mount options; empty for version 2.
+    /// Comma-separated controller names, as in the mount options. Empty for cgroup v2.
     controllers: String,
     path: PathBuf,
 }
 
-/// What [`Cgroup::complete`] reads; the rest is skipped unread.
+/// The part of `config.json` that [`Cgroup::complete`] reads. Other fields are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Config {
@@ -72,20 +73,21 @@ struct Memory {
 }
 
 impl Setup {
-    /// What this host has.
+    /// Detects the host's cgroup mode.
     ///
     /// # Errors
-    /// If nothing is mounted at `/sys/fs/cgroup`.
+    /// Fails if `/sys/fs/cgroup` cannot be inspected.
     pub fn of_host() -> Result<Self> {
         let stat = rustix::fs::statfs(ROOT).map_err(ShimError::io("inspect", ROOT))?;
         Ok(if stat.f_type == libc::CGROUP2_SUPER_MAGIC { Self::Unified } else { Self::Hybrid })
     }
 }
 
-/// Refuses paths that would name somebody else's cgroup: an empty one means the caller's own to libcontainer.
+/// Rejects paths that could refer to a cgroup other than the container's. For example, libcontainer treats an empty
+/// path as the caller's cgroup.
 ///
 /// # Errors
-/// [`ShimError::CgroupPath`].
+/// Returns [`ShimError::CgroupPath`] if `path` is relative, is the root or contains `..`.
 pub fn check_path(path: &Path) -> Result<()> {
     let mut components = path.components();
     let rooted = components.next() == Some(Component::RootDir);
@@ -97,17 +99,18 @@ pub fn check_path(path: &Path) -> Result<()> {
     }
 }
 
-/// The `cgroup.procs` file of version 2 that `pid` is listed in. (cgroups(7))
+/// Returns the cgroup v2 `cgroup.procs` file that lists `pid` (cgroups(7)).
 ///
 /// # Errors
-/// If the process is gone.
+/// Fails if the process has exited.
 pub fn membership_of(pid: i32) -> io::Result<PathBuf> {
     let text = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     let path = text.lines().find_map(|line| line.strip_prefix("0::/")).ok_or(io::ErrorKind::NotFound)?;
     Ok(Path::new(ROOT).join(path).join("cgroup.procs"))
 }
 
-/// The cgroup hierarchies in the text of `/proc/self/mountinfo`: controllers (empty for v2) and mount point. (proc(5))
+/// Parses the contents of `/proc/self/mountinfo` and returns the controllers (empty for v2) and mount point of each
+/// cgroup hierarchy (proc(5)).
 fn hierarchies(mountinfo: &str) -> Vec<(String, PathBuf)> {
     let mut found: Vec<(String, PathBuf)> = Vec::new();
     for line in mountinfo.lines() {
@@ -124,10 +127,10 @@ fn hierarchies(mountinfo: &str) -> Vec<(String, PathBuf)> {
 }
 
 impl Cgroup {
-    /// The directories of `path` in this host's hierarchies, existing or not.
+    /// Locates the cgroup `path` in each of the host's hierarchies. The directories need not exist.
     ///
     /// # Errors
-    /// If `path` is refused or the hierarchies can't be found.
+    /// Fails if `path` is invalid or the hierarchies cannot be read.
     pub fn of(path: &Path) -> Result<Self> {
         check_path(path)?;
         let setup = Setup::of_host()?;
@@ -140,11 +143,11 @@ impl Cgroup {
         Ok(Self { setup, dirs })
     }
 
-    /// Sets what the configuration `config` says and libcontainer leaves out: on v2 the device filter, on v1 that nothing
-    /// is killed for want of memory.
+    /// Applies the settings in `config` that libcontainer skips: the device filter on cgroup v2, and disabling the OOM
+    /// killer on v1.
     ///
     /// # Errors
-    /// If a device rule makes no sense or the kernel can't.
+    /// Fails if a device rule is invalid or the kernel rejects a setting.
     pub fn complete(&self, config: &[u8]) -> Result<()> {
         let config: Config = serde_json::from_slice(config)
             .map_err(|source| ShimError::Json { path: "linux.resources of config.json".into(), source })?;
@@ -159,7 +162,7 @@ impl Cgroup {
         }
     }
 
-    /// The directory of a v1 controller, or of v2.
+    /// Returns the directory of `controller` on cgroup v1, or the unified directory on v2.
     fn directory(&self, controller: &str) -> Option<&Path> {
         let wanted = |dir: &&Directory| match self.setup {
             Setup::Unified => dir.controllers.is_empty(),
@@ -168,12 +171,12 @@ impl Cgroup {
         self.dirs.iter().find(wanted).map(|dir| dir.path.as_path())
     }
 
-    /// The `cgroup.procs` files that a process must write itself into to be a member.
+    /// Returns the `cgroup.procs` files that a process must write to in order to join this cgroup.
     pub fn membership_files(&self) -> impl Iterator<Item = PathBuf> {
         self.dirs.iter().filter(|dir| dir.path.is_dir()).map(|dir| dir.path.join("cgroup.procs"))
     }
 
-    /// Every process in it, this one excepted.
+    /// Returns the PIDs of all processes in the cgroup, except the calling process.
     #[must_use]
     pub fn processes(&self) -> BTreeSet<i32> {
         let mut pids = BTreeSet::new();
@@ -185,17 +188,18 @@ impl Cgroup {
         pids
     }
 
-    /// Sends `signal` to every process in it.
+    /// Sends `signal` to every process in the cgroup.
     pub fn signal(&self, signal: i32) {
         for pid in self.processes() {
             send(pid, signal);
         }
     }
 
-    /// Freezes or thaws all its processes and waits until it is so.
+    /// Freezes or thaws the cgroup and waits for the change to take effect.
     ///
     /// # Errors
-    /// If the host can't, or a process does not freeze within two seconds (it is thawed again then).
+    /// Fails if the host has no freezer, or after a timeout of two seconds. If freezing times out, the cgroup is thawed
+    /// again.
     pub fn set_frozen(&self, frozen: bool) -> Result<()> {
         let action = if frozen { "pause" } else { "resume" };
         let dir = self.directory("freezer").ok_or(ShimError::NoController { action, controller: "freezer" })?;
@@ -241,9 +245,9 @@ fn children(dir: &Path) -> impl Iterator<Item = PathBuf> {
         .map(|entry| entry.path())
 }
 
-/// Sends a signal; a process that is gone already is what was wanted.
+/// Sends `signal` to `pid`. Errors are ignored, because the process may already have exited.
 pub(crate) fn send(pid: i32, signal: i32) {
-    // SAFETY: kill(2) takes plain integers and touches no memory of ours.
+    // SAFETY: kill(2) takes plain integers and does not access this process's memory.
     unsafe { libc::kill(pid, signal) };
 }
 

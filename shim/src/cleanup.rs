@@ -1,5 +1,5 @@
-//! `orca shim --cleanup --bundle DIR`: what is left to do when a shim was killed: end its container, remove the cgroups,
-//! leave a record.
+//! `orca shim --cleanup --bundle DIR`: cleans up after a killed shim. Kills the container, removes its cgroups and
+//! writes an exit record.
 
 use std::path::Path;
 
@@ -9,10 +9,10 @@ use crate::bundle::Bundle;
 use crate::cgroup::Cgroup;
 use crate::error::{Result, ShimError};
 
-/// Cleans up after the dead shim of the bundle at `path`. May be repeated.
+/// Cleans up after the dead shim of the bundle at `path`. Idempotent.
 ///
 /// # Errors
-/// If the shim lives, or something of the container resists.
+/// Fails if the shim is still running, or if the container's processes, cgroups or state cannot be removed.
 pub fn cleanup(path: &Path) -> Result<()> {
     let bundle = Bundle::open(path)?;
     let spec = bundle.spec()?;

@@ -1,4 +1,5 @@
-//! What the shim must know of `config.json`, and the few things that it must correct before libcontainer reads it.
+//! The parts of `config.json` that the shim reads, and the adjustments that it makes before libcontainer reads the
+//! file.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use crate::rootfs::normalize;
 
 const DEVICES: &str = "/dev";
 
-/// The parts of an OCI configuration that concern the shim; the rest is skipped unread.
+/// The parts of an OCI runtime configuration that the shim uses. Other fields are ignored.
 #[derive(Debug, Deserialize)]
 pub struct View {
     root: Root,
@@ -47,14 +48,14 @@ struct UserView {
     additional_gids: Option<Vec<u32>>,
 }
 
-/// A mount as the configuration has it.
+/// A mount entry in `config.json`.
 #[derive(Debug, Deserialize)]
 pub struct MountView {
-    /// Where in the container.
+    /// Mount point inside the container.
     pub destination: String,
     #[serde(rename = "type")]
     kind: Option<String>,
-    /// What; for a bind a path on the host.
+    /// Mount source. For a bind mount, a path on the host.
     #[serde(default)]
     pub source: PathBuf,
     #[serde(default)]
@@ -62,37 +63,38 @@ pub struct MountView {
 }
 
 impl MountView {
-    /// Whether it has this option.
+    /// Returns whether the mount has the option `option`.
     #[must_use]
     pub fn has(&self, option: &str) -> bool {
         self.options.iter().any(|own| own == option)
     }
 
-    /// Whether it shows what the host has elsewhere.
+    /// Returns whether this is a bind mount.
     #[must_use]
     pub fn is_bind(&self) -> bool {
         self.has("bind") || self.has("rbind") || self.is_of_type("bind")
     }
 
-    /// Returns whether its file system type is `kind`.
+    /// Returns whether the mount's file system type is `kind`.
     #[must_use]
     pub fn is_of_type(&self, kind: &str) -> bool {
         self.kind.as_deref() == Some(kind)
     }
 
-    /// Whether container and host are to see each other's mounts below it.
+    /// Returns whether this is a bind mount with shared propagation.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.is_bind() && (self.has("shared") || self.has("rshared"))
     }
 
-    /// Whether it is a copy of what the host has there when the container begins.
+    /// Returns whether this is a bind mount with private propagation.
     #[must_use]
     pub fn is_private(&self) -> bool {
         self.is_bind() && (self.has("private") || self.has("rprivate"))
     }
 
-    /// Whether it puts something of the host in the place of the devices that the built-in runtime makes. Who has other users makes none.
+    /// Returns whether this bind mount replaces `/dev`, where the built-in runtime creates device nodes. Always false
+    /// in a user namespace, where the runtime creates none.
     #[must_use]
     pub fn is_devices(&self, spec: &ShimSpec) -> bool {
         let by_built_in = spec.runtime.is_none() && spec.users.is_none();
@@ -117,36 +119,35 @@ struct NamespaceView {
     path: Option<PathBuf>,
 }
 
-/// What this host is like, as far as configurations must heed it.
+/// The host properties that a configuration is validated against.
 #[derive(Debug, Clone, Copy)]
 pub struct Host {
-    /// Which cgroups it has.
     pub setup: Setup,
-    /// The shim's own `oom_score_adj`.
+    /// The shim's `oom_score_adj`.
     pub oom_score_adj: i64,
-    /// Whether the shim may go below it (CAP_SYS_RESOURCE).
+    /// Whether the shim may lower `oom_score_adj`, which requires `CAP_SYS_RESOURCE`.
     pub may_lower_oom_score: bool,
 }
 
 impl View {
-    /// Where the container's root file system is mounted.
+    /// Returns the mount point of the container's root file system.
     #[must_use]
     pub fn root(&self, bundle: &Path) -> PathBuf {
         bundle.join(&self.root.path)
     }
 
-    /// The namespaces that it joins rather than makes.
+    /// Returns the paths of the existing namespaces that the container joins.
     pub fn joined(&self) -> impl Iterator<Item = &Path> {
         self.linux.namespaces.iter().filter_map(|namespace| namespace.path.as_deref())
     }
 
-    /// Its mounts, in their order.
+    /// Returns the mounts in configuration order.
     #[must_use]
     pub fn mounts(&self) -> &[MountView] {
         &self.mounts
     }
 
-    /// Returns its mounts, so that their destinations can be resolved.
+    /// Returns the mounts mutably, so that their destinations can be resolved.
     pub fn mounts_mut(&mut self) -> &mut [MountView] {
         &mut self.mounts
     }
@@ -156,40 +157,40 @@ impl View {
         self.linux.masked_paths.iter().chain(&self.linux.readonly_paths).flatten()
     }
 
-    /// Returns the first process's environment.
+    /// Returns the environment of the init process.
     #[must_use]
     pub fn env(&self) -> &[String] {
         self.process.env.as_deref().unwrap_or_default()
     }
 
-    /// The SELinux label of its files.
+    /// Returns the SELinux label for the container's files.
     #[must_use]
     pub fn mount_label(&self) -> Option<&str> {
         self.linux.mount_label.as_deref()
     }
 
-    /// The first process's working directory.
+    /// Returns the working directory of the init process.
     #[must_use]
     pub fn cwd(&self) -> &str {
         &self.process.cwd
     }
 
-    /// The first process's user, as the container numbers it.
+    /// Returns the UID of the init process, as seen inside the container.
     #[must_use]
     pub fn uid(&self) -> u32 {
         self.process.user.uid
     }
 
-    /// Returns the first process's supplementary groups.
+    /// Returns the supplementary groups of the init process.
     #[must_use]
     pub fn additional_gids(&self) -> &[u32] {
         self.process.user.additional_gids.as_deref().unwrap_or_default()
     }
 
-    /// Checks it against `shim.json` and the host.
+    /// Validates the configuration against `shim.json` and the host.
     ///
     /// # Errors
-    /// Naming the key that contradicts or can't be had.
+    /// Returns an error that names the conflicting or unsupported setting.
     pub fn check(&self, spec: &ShimSpec, host: Host) -> Result<()> {
         crate::cgroup::check_path(&spec.cgroup)?;
         if self.linux.cgroups_path != spec.cgroup {
@@ -206,7 +207,7 @@ impl View {
                 config: self.process.terminal.to_string(),
             });
         }
-        // v1 hierarchies are mounted writable in the container whatever the mount says.
+        // cgroup v1 hierarchies are mounted writable in the container regardless of the mount options.
         if host.setup != Setup::Unified
             && let Some(mount) = self.mounts.iter().find(|mount| mount.is_of_type("cgroup"))
         {
@@ -221,7 +222,7 @@ impl View {
     }
 }
 
-/// Replaces the mount destinations of `config` by those of the resolved `mounts`.
+/// Replaces the mount destinations in `config` with those of the resolved `mounts`.
 pub fn set_destinations(config: &mut Value, mounts: &[MountView]) {
     for (entry, mount) in config.get_mut("mounts").and_then(Value::as_array_mut).into_iter().flatten().zip(mounts) {
         if let Some(destination) = entry.get_mut("destination") {
@@ -230,8 +231,8 @@ pub fn set_destinations(config: &mut Value, mounts: &[MountView]) {
     }
 }
 
-/// In the place of the host's /dev there is one of its own for libcontainer, which makes devices and links in whatever is there;
-/// the host's comes when all is made. (`binds`)
+/// Replaces a bind mount at `/dev` with a tmpfs, because libcontainer creates device nodes and symlinks in whatever is
+/// mounted there. The `binds` module attaches the host's `/dev` after the container is created.
 pub fn keep_devices(config: &mut Value, spec: &ShimSpec) {
     for mount in config.get_mut("mounts").and_then(Value::as_array_mut).into_iter().flatten() {
         if serde_json::from_value::<MountView>(mount.clone()).is_ok_and(|mount| mount.is_devices(spec)) {
@@ -240,8 +241,10 @@ pub fn keep_devices(config: &mut Value, spec: &ShimSpec) {
     }
 }
 
-/// The label of files becomes an option of the file systems that take it: libcontainer would give it to all, and the kernel
-/// refuses it for message queues, whose file system is there with the IPC namespace.
+/// Turns `mountLabel` into a `context=` option on the file systems that accept one.
+///
+/// libcontainer would apply the label to every mount. The kernel rejects it for mqueue, whose file system is created
+/// together with the IPC namespace.
 pub fn label_mounts(config: &mut Value) {
     let label =
         config.pointer_mut("/linux").and_then(Value::as_object_mut).and_then(|linux| linux.remove("mountLabel"));

@@ -1,4 +1,4 @@
-//! What can go wrong in a shim.
+//! The shim's error type.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,130 +6,119 @@ use std::path::PathBuf;
 use model::shim::{ErrorClass, Failure, SPEC_VERSION};
 use thiserror::Error;
 
-/// Everything that a shim reports.
+/// An error reported by the shim.
 #[derive(Debug, Error)]
 pub enum ShimError {
-    /// Wrong command line.
+    /// Invalid command line.
     #[error("usage: orca shim [--cleanup] --bundle DIR")]
     Usage,
-    /// A file, directory or socket.
+    /// An operation on a file, directory or socket failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as an infinitive.
+        /// The failed operation, as a verb phrase that follows "cannot".
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// A call that concerns no file.
+    /// A system call that involves no path failed.
     #[error("cannot {action}: {source}")]
     System {
-        /// What was tried, as an infinitive.
+        /// The failed operation, as a verb phrase that follows "cannot".
         action: &'static str,
-        /// Why not.
         source: io::Error,
     },
-    /// A file that is no JSON or not of its type.
+    /// A file is not valid JSON or does not match its schema.
     #[error("{} is not valid: {source}", path.display())]
-    Json {
-        /// Which file.
-        path: PathBuf,
-        /// Where and why.
-        source: serde_json::Error,
-    },
-    /// A file of a later release.
+    Json { path: PathBuf, source: serde_json::Error },
+    /// A file was written by a newer release.
     #[error(
         "{file} has version {found}, this shim reads versions up to {known}; run it with the release that wrote it"
     )]
     SpecVersion {
-        /// Which file.
         file: &'static str,
-        /// Its version.
+        /// The version in the file.
         found: u32,
-        /// Ours.
+        /// The newest version that this shim supports.
         known: u32,
     },
-    /// Another shim works on this bundle.
+    /// Another shim holds the bundle's lock.
     #[error("bundle {} belongs to a living shim; stop the container instead", .0.display())]
     Locked(PathBuf),
-    /// The cgroup path is missing or would be somebody else's.
+    /// The cgroup path is empty or could refer to a cgroup other than the container's.
     #[error("cgroup path {} is refused: it must be absolute, without \"..\", and not a hierarchy's root", .0.display())]
     CgroupPath(PathBuf),
     /// `shim.json` and `config.json` disagree.
     #[error("{key} is {spec} in shim.json but {config} in config.json")]
     Contradiction {
-        /// The key of shim.json.
+        /// The key in `shim.json`.
         key: &'static str,
-        /// Its value.
+        /// The value in `shim.json`.
         spec: String,
-        /// The other's.
+        /// The value in `config.json`.
         config: String,
     },
-    /// A cgroup mount on cgroup v1.
+    /// The configuration mounts the cgroup file system on a cgroup v1 host.
     #[error(
         "config.json mounts cgroups at {0}: on cgroup v1 the container could write to them; leave the mount out on this host"
     )]
     CgroupMount(String),
-    /// A negative OOM score without the privilege for it.
+    /// The requested `oom_score_adj` is lower than the shim is allowed to set.
     #[error(
         "oom_score_adj {wanted} is below {current}, which needs CAP_SYS_RESOURCE that this host withholds; use {current} or more"
     )]
     OomScore {
-        /// What config.json says.
+        /// The value in `config.json`.
         wanted: i64,
-        /// What the shim has.
+        /// The shim's current value.
         current: i64,
     },
-    /// No or too many layers.
+    /// The snapshot has no layers, or too many.
     #[error(
         "a snapshot of {0} layers cannot be mounted: overlayfs takes 1 to 500, including the init layer; squash the image"
     )]
     Layers(usize),
-    /// overlayfs refused.
+    /// The overlayfs mount failed.
     #[error("cannot mount the snapshot at {}: {source}", path.display())]
     Overlay {
-        /// Where.
+        /// The mount point.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// The file system of a layer cannot show other ids.
+    /// The file system of a layer does not support idmapped mounts.
     #[error(
         "cannot show {} to the container's users: {source}; its file system needs idmapped mounts, or run the container with --userns host",
         path.display()
     )]
     IdMapped {
-        /// Which layer.
+        /// The source of the mount.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// A bind of shared propagation whose mounts would stay in the container.
+    /// The source of a bind with shared propagation is not on a shared mount.
     #[error(
         "cannot share mounts below {} with the host: it is on mount {mount}, which is not a shared mount; `mount --make-shared {mount}` makes it one",
         path.display()
     )]
     NotShared {
-        /// What is to be bound.
+        /// The source of the bind mount.
         path: PathBuf,
-        /// The mount that it is on.
+        /// The host mount that contains `path`.
         mount: String,
     },
-    /// A mount that the host would get as well.
+    /// A mount below a shared bind, which would propagate to the host.
     #[error(
         "cannot share mounts below {target} with the host: the container has {within} mounted there, which would cover what the host has; use rslave, or mount it elsewhere"
     )]
     WithinShared {
-        /// Where the shared bind is in the container.
+        /// The path of the shared bind inside the container.
         target: String,
-        /// What is mounted below it.
+        /// The path of the nested mount.
         within: String,
     },
-    /// Ids that no root is among.
+    /// The ID map does not map UID 0 and GID 0.
     #[error("the container's user namespace has no root: user and group 0 must be mapped")]
     NoRootUser,
-    /// A user or group that the container's databases do not have, or an id out of range.
+    /// A user or group is missing from the container's `/etc/passwd` or `/etc/group`, or an ID is out of range.
     #[error(transparent)]
     User(#[from] model::user::UserError),
     /// A mount target that cannot be resolved or is not allowed.
@@ -137,42 +126,35 @@ pub enum ShimError {
     MountTarget {
         /// The path in the container.
         target: String,
-        /// Why it was rejected.
         reason: String,
     },
-    /// The container's working directory can't be made or entered.
+    /// The container's working directory cannot be created or entered.
     #[error("cannot enter working directory {path}: {source}")]
     WorkingDirectory {
-        /// In the container.
+        /// The path in the container.
         path: String,
-        /// Why not.
         source: io::Error,
     },
-    /// A typed complaint of a container's process before its exec.
+    /// A container process failed before it could execute its command.
     #[error("{message}")]
-    Process {
-        /// What kind.
-        class: ErrorClass,
-        /// In words.
-        message: String,
-    },
-    /// libcontainer failed.
+    Process { class: ErrorClass, message: String },
+    /// The container runtime failed.
     #[error("the runtime cannot {action} the container: {message}")]
     Runtime {
-        /// What was tried.
+        /// The failed operation, such as `create` or `start`.
         action: &'static str,
-        /// Its error, and the causes it logged.
+        /// The runtime's error message and any causes that it logged.
         message: String,
     },
-    /// The request doesn't fit the state.
+    /// The request is not valid in the container's current state.
     #[error("cannot {action}: the container is {state}")]
     WrongState {
-        /// What was asked.
+        /// The requested operation.
         action: &'static str,
-        /// What it is.
+        /// The container's current state.
         state: &'static str,
     },
-    /// The container may run only by its node's lease.
+    /// The container requires a node lease, and the lease is missing or has expired.
     #[error("its node has no lease to run it: no manager of the cluster hears the node")]
     NoLease,
     /// A malformed message.
@@ -181,53 +163,51 @@ pub enum ShimError {
     /// A malformed frame.
     #[error(transparent)]
     Frame(#[from] model::shim::frame::FrameError),
-    /// A client of another release.
+    /// The client uses a different protocol version.
     #[error(
         "client speaks shim protocol {client}, this shim speaks {shim}; use a client of the release that started the container"
     )]
     ProtocolVersion {
-        /// Theirs.
+        /// The client's protocol version.
         client: u32,
-        /// Ours.
+        /// The shim's protocol version.
         shim: u32,
     },
-    /// A request where it isn't allowed.
+    /// A request or frame is not allowed on this connection.
     #[error("{what} is not allowed here: {why}")]
     Misplaced {
-        /// Which request or frame.
+        /// The rejected request or frame.
         what: &'static str,
-        /// What is expected.
+        /// The reason, or what the client should do instead.
         why: &'static str,
     },
-    /// A signal that doesn't exist.
+    /// An invalid signal number.
     #[error("signal {0} does not exist; use 1 to 64")]
     Signal(i32),
-    /// A capability that doesn't exist.
+    /// An unknown capability name.
     #[error("capability {0:?} is not known; names look like CAP_NET_ADMIN")]
     Capability(String),
-    /// Processes that survive SIGKILL, or a cgroup that stays busy.
+    /// Processes remain in the cgroup after SIGKILL.
     #[error("cgroup {} cannot be emptied: {left} processes remain after SIGKILL (uninterruptible I/O?)", path.display())]
     CgroupBusy {
-        /// Which.
         path: PathBuf,
-        /// How many.
+        /// The number of remaining processes.
         left: usize,
     },
-    /// A rule of the device filter.
+    /// An invalid device rule.
     #[error("a device rule of config.json makes no sense: {0}")]
     DeviceRule(String),
-    /// A controller that this host lacks.
+    /// The host lacks a required cgroup controller.
     #[error("cannot {action}: this host has no {controller} cgroup for the container")]
     NoController {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
-        /// Which controller.
         controller: &'static str,
     },
 }
 
 impl ShimError {
-    /// The kind that callers tell apart.
+    /// Returns the error class, which determines the exit code and how clients handle the error.
     #[must_use]
     pub fn class(&self) -> ErrorClass {
         match self {
@@ -265,23 +245,23 @@ impl ShimError {
         }
     }
 
-    /// As it is told to others.
+    /// Converts the error to the [`Failure`] that is reported to the daemon and to clients.
     #[must_use]
     pub fn failure(&self, run_generation: u64) -> Failure {
         Failure { version: SPEC_VERSION, run_generation, class: self.class(), message: self.to_string() }
     }
 
-    /// For `map_err` on an errno-like error about a path.
+    /// Returns a `map_err` closure that wraps an OS error from an operation on `path`.
     pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(E) -> Self {
         let path = path.into();
         move |source| Self::Io { action, path, source: source.into() }
     }
 
-    /// For `map_err` on an errno-like error about no path.
+    /// Returns a `map_err` closure that wraps an OS error from an operation without a path.
     pub(crate) fn system<E: Into<io::Error>>(action: &'static str) -> impl FnOnce(E) -> Self {
         move |source| Self::System { action, source: source.into() }
     }
 }
 
-/// The crate's result.
+/// A result whose error type defaults to [`ShimError`].
 pub type Result<T, E = ShimError> = std::result::Result<T, E>;

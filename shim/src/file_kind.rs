@@ -1,16 +1,16 @@
-//! Tells whether an open file is what its path suggests.
+//! Checks that an open file really is what its path suggests.
 
 use std::os::fd::AsFd;
 
 use rustix::fs::{FileType, fstat, fstatfs, makedev};
 
-/// `PROC_SUPER_MAGIC` of linux/magic.h.
+/// `PROC_SUPER_MAGIC` from `linux/magic.h`.
 pub const PROCFS: i128 = 0x9fa0;
-/// `SYSFS_MAGIC` of linux/magic.h.
+/// `SYSFS_MAGIC` from `linux/magic.h`.
 pub const SYSFS: i128 = 0x6265_6572;
-/// `DEVPTS_SUPER_MAGIC` of linux/magic.h.
+/// `DEVPTS_SUPER_MAGIC` from `linux/magic.h`.
 pub const DEVPTS: i128 = 0x1cd1;
-/// `MQUEUE_MAGIC` of ipc/mqueue.c.
+/// `MQUEUE_MAGIC` from the kernel's `ipc/mqueue.c`.
 pub const MQUEUE: i128 = 0x1980_0202;
 
 /// Returns whether `file` is on a file system of type `magic`.
@@ -18,7 +18,7 @@ pub fn is_on(file: impl AsFd, magic: i128) -> bool {
     fstatfs(file).is_ok_and(|status| i128::from(status.f_type) == magic)
 }
 
-/// Returns whether `file` is the character device 1:3.
+/// Returns whether `file` is the null device (character device 1:3).
 pub fn is_null_device(file: impl AsFd) -> bool {
     fstat(file).is_ok_and(|status| {
         FileType::from_raw_mode(status.st_mode) == FileType::CharacterDevice && status.st_rdev == makedev(1, 3)

@@ -1,7 +1,7 @@
-//! `orca init`, hidden: the first process of a container that was made with `--init`.
+//! The hidden `orca init` command: PID 1 of a container created with `--init`.
 //!
-//! It runs the container's command as its child, hands every signal on to it, takes leave of all processes that lose their
-//! parent, and ends as the command does. One thread, no runtime.
+//! It runs the container's command as a child, forwards every signal to it, reaps orphaned processes, and exits with
+//! the command's exit code. It is single-threaded and uses no async runtime.
 
 use std::ffi::{CString, OsString};
 use std::os::unix::ffi::OsStringExt;
@@ -12,7 +12,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, execvp, fork, getpgrp, setpgid};
 
-/// Runs the command in `args`.
+/// Runs the command in `args` as a child and returns its exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<CString> = args.filter_map(|word| CString::new(word.into_vec()).ok()).collect();
     let Some(program) = words.first() else {
@@ -25,7 +25,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         eprintln!("orca init: cannot block signals: {}", errno.desc());
         return ExitCode::from(125);
     }
-    // SAFETY: this process has one thread.
+    // SAFETY: this process is single-threaded.
     match unsafe { fork() } {
         Ok(ForkResult::Child) => run(program, &words, &before),
         Ok(ForkResult::Parent { child }) => watch(child, &all),
@@ -36,10 +36,12 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// In the child: a process group of its own, in front of the terminal if there is one, so that its keys reach the command.
+/// Executes the command in the child, in a new process group. If there is a terminal, the group becomes its foreground
+/// group, so that keyboard input and signals reach the command.
 fn run(program: &CString, words: &[CString], mask: &SigSet) -> ExitCode {
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
-    // Signals are blocked still: from the background this would stop the process. ENOTTY: there is no terminal.
+    // Signals are still blocked, so SIGTTOU cannot stop this background process. ENOTTY means that there is no
+    // terminal.
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), getpgrp());
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(mask), None);
     let errno = match execvp(program, words) {
@@ -52,7 +54,7 @@ fn run(program: &CString, words: &[CString], mask: &SigSet) -> ExitCode {
 
 fn watch(child: Pid, all: &SigSet) -> ExitCode {
     loop {
-        // SAFETY: sigwaitinfo(2) reads a set that lives, and is given no place for details.
+        // SAFETY: sigwaitinfo(2) reads a valid signal set and accepts a null info pointer.
         let signal = unsafe { libc::sigwaitinfo(all.as_ref(), std::ptr::null_mut()) };
         match signal {
             libc::SIGCHLD => {
@@ -60,14 +62,14 @@ fn watch(child: Pid, all: &SigSet) -> ExitCode {
                     return ExitCode::from(code);
                 }
             }
-            // An interruption is no event; a command that has just ended needs no signal.
+            // The wait was interrupted, so there is no signal to forward.
             ..=0 => {}
             signal => crate::cgroup::send(child.as_raw(), signal),
         }
     }
 }
 
-/// Takes leave of all that has ended; the command's exit code if it is among them.
+/// Reaps all exited children. Returns the exit code of `child` if it is among them.
 fn reap(child: Pid) -> Option<u8> {
     let mut code = None;
     loop {

@@ -1,5 +1,5 @@
-//! What the shim does to itself before it touches a container: its own session, signals as a fresh process has them, a
-//! mount namespace nobody else sees, and small allocator thresholds.
+//! Prepares the shim process before it touches a container: a new session, default signal dispositions, a private mount
+//! namespace and low allocator thresholds.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
@@ -10,8 +10,8 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 
 use crate::error::{Result, ShimError};
 
-/// The signals that the shim blocks: those it reads from a descriptor, and those that must not end it. A container's
-/// processes get an empty mask back right before their exec.
+/// Returns the signals that the shim blocks, either to read them from a signalfd or so that they cannot terminate it.
+/// Container processes clear the mask just before exec.
 pub fn blocked_signals() -> SigSet {
     [
         Signal::SIGCHLD,
@@ -28,34 +28,29 @@ pub fn blocked_signals() -> SigSet {
     .collect()
 }
 
-/// Gives every signal its default disposition and blocks [`blocked_signals`]. Rust ignores SIGPIPE, daemons ignore or
-/// handle more, and all of that would be inherited through exec by the container.
-///
-/// # Errors
-/// If the mask can't be set.
+/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Rust ignores SIGPIPE and daemons may
+/// ignore other signals, all of which the container would otherwise inherit across exec.
 pub fn reset_signals() -> Result<()> {
-    // The kernel's struct sigaction, all zero: SIG_DFL. glibc's sigaction(3) refuses the two real-time signals that it keeps
-    // for itself, which a parent may have ignored all the same.
+    // An all-zero kernel `struct sigaction` means SIG_DFL. The raw system call is needed because glibc's sigaction(3)
+    // rejects the two real-time signals that it reserves, which the parent may still have ignored.
     let default = [0u64; 4];
     for signal in 1..=64 {
-        // SAFETY: the structure is valid for reading; SIG_DFL runs no code of ours. KILL and STOP are refused harmlessly.
+        // SAFETY: the struct is valid for reads, and SIG_DFL installs no handler. The call fails harmlessly for SIGKILL
+        // and SIGSTOP.
         unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null::<u64>(), 8usize) };
     }
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&blocked_signals()), None).map_err(ShimError::system("block signals"))
 }
 
-/// Leaves the caller's session, becomes subreaper, and makes a private mount namespace that still receives the host's
-/// later mounts and unmounts.
-///
-/// # Errors
-/// If the kernel refuses; root is needed.
+/// Starts a new session, becomes a subreaper and enters a new mount namespace that still receives the host's later
+/// mounts and unmounts. Requires root.
 pub fn leave_parent() -> Result<()> {
-    // Already a session leader is fine.
+    // setsid(2) fails if the process already leads a session, which is fine.
     let _ = rustix::process::setsid();
     nix::sys::prctl::set_child_subreaper(true).map_err(ShimError::system("become subreaper"))?;
-    // Processes of a container that the shim is about to join must not be able to trace it or open its descriptors.
+    // Processes in a container that the shim joins must not be able to trace the shim or open its file descriptors.
     nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("become undumpable"))?;
-    // Both would be inherited by a container whose configuration doesn't say: the daemon's groups, and its umask.
+    // A container that configures neither would otherwise inherit the daemon's supplementary groups and umask.
     nix::unistd::setgroups(&[]).map_err(ShimError::system("drop supplementary groups"))?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("make a mount namespace"))?;
@@ -65,26 +60,20 @@ pub fn leave_parent() -> Result<()> {
     std::env::set_current_dir("/").map_err(ShimError::io("enter", "/"))
 }
 
-/// Points standard input and error at `/dev/null`, so that the daemon's files and pipes aren't kept open. Standard output
-/// follows with [`detach_stdout`] when the report is written.
-///
-/// # Errors
-/// If `/dev/null` can't be opened.
+/// Redirects standard input and standard error to `/dev/null`, so that the daemon's files and pipes are not kept open.
+/// Standard output is redirected by [`detach_stdout`] once the report has been written.
 pub fn detach_stdio() -> Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null").map_err(ShimError::io("open", "/dev/null"))?;
     for fd in [0, 2] {
         duplicate(&null, fd)?;
     }
-    // Descriptors that the daemon forgot to close would stay open as long as the container runs.
-    // SAFETY: close_range(2) marks descriptors close-on-exec; none of them is owned by Rust code at this point.
+    // Descriptors leaked by the daemon would otherwise stay open for as long as the container runs.
+    // SAFETY: close_range(2) only marks descriptors close-on-exec, and Rust code owns none of them at this point.
     unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     Ok(())
 }
 
-/// Points standard output at `/dev/null`, which ends the daemon's reading.
-///
-/// # Errors
-/// If `/dev/null` can't be opened.
+/// Redirects standard output to `/dev/null`, so that the daemon reads end of file.
 pub fn detach_stdout() -> Result<()> {
     let null = File::options().write(true).open("/dev/null").map_err(ShimError::io("open", "/dev/null"))?;
     duplicate(&null, 1)
@@ -98,34 +87,36 @@ fn duplicate(file: &File, fd: i32) -> Result<()> {
     }
 }
 
-/// Makes the allocator give large buffers back to the kernel at once: a shim is idle almost always.
+/// Makes the allocator return large buffers to the kernel as soon as they are freed, because a shim is idle most of the
+/// time.
 pub fn keep_memory_small() {
-    // SAFETY: mallopt(3) sets parameters of the allocator; this process has one thread.
+    // SAFETY: mallopt(3) only sets allocator parameters, and this process is single-threaded.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 32 * 1024);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 64 * 1024);
     }
 }
 
-/// Gives freed memory back to the kernel.
+/// Returns freed memory to the kernel.
 pub fn trim_memory() {
     // SAFETY: malloc_trim(3) may be called at any time.
     unsafe { libc::malloc_trim(0) };
 }
 
-/// The shim's own `oom_score_adj`; libcontainer sets the container's in the shim itself, so it must be put back.
+/// Returns the shim's `oom_score_adj`. libcontainer writes the container's value to the shim process, so the shim must
+/// restore the original afterwards.
 #[must_use]
 pub fn oom_score_adj() -> i64 {
     fs::read_to_string("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Sets the shim's own `oom_score_adj`.
+/// Sets the `oom_score_adj` of the calling process.
 pub fn set_oom_score_adj(value: i64) {
-    // Not getting the old value back only makes the shim a likelier victim.
+    // A failure only makes the shim a more likely target for the OOM killer.
     let _ = fs::write("/proc/self/oom_score_adj", value.to_string());
 }
 
-/// Whether the shim has CAP_SYS_RESOURCE.
+/// Returns whether the shim has `CAP_SYS_RESOURCE`.
 #[must_use]
 pub fn may_lower_oom_score() -> bool {
     rustix::thread::capabilities(None)

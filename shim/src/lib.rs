@@ -1,22 +1,32 @@
-//! `orca shim`: one small process per container, which outlives the daemon.
+//! `orca shim`: one small process per container that outlives the daemon.
 //!
-//! It has one thread (libcontainer forks, and a fork of a process with threads may not allocate), and must be started
-//! before any runtime exists. The daemon executes it from a [`sealed`] copy and talks to it with the plain data of
-//! [`model::shim`]; nothing else of this crate concerns the daemon.
+//! The shim is single-threaded, because libcontainer forks and the child of a multi-threaded process must not allocate.
+//! It must therefore start before any async runtime exists. The daemon executes the shim from a [`sealed`] copy of the
+//! binary and talks to it using the plain data types in [`model::shim`]. The daemon needs nothing else from this crate.
 //!
-//! From the outside in:
-//! - [`main`] reads the arguments; [`run`] is a shim's life, [`cleanup`] what is done after its violent death
-//! - [`bundle`] the directory shared with the agent · [`config`] what config.json must and must not say
-//! - [`isolate`] leaving the daemon · [`namespaces`] what it joins · [`overlay`] mounting the snapshot · [`users`] for users who are not the host's
-//! - [`binds`] what no runtime can bind as it is meant
-//! - [`rootfs`], [`user_database`], [`file_kind`] safe access to the container's files · [`mount_targets`] where mounts may go
-//! - [`runtime`] the seam in front of libcontainer · [`report`] how a process says why it could not execute
-//! - [`serve`] the loop: exit, output, socket, execs · [`log`] the log file · [`terminal`] pseudo-terminals
-//! - [`init`] the first process of containers that want one · [`variables`] a command with variables that are in files
-//! - [`selinux`] labels beyond options of mounts
-//! - [`cgroup`] freezing, signalling, reading and removing cgroups · [`time`] clocks · [`error`] what goes wrong
+//! Modules, from the outside in:
+//! - [`main`] parses the arguments, [`run`] drives the shim's lifecycle, and [`cleanup`] cleans up after a killed shim
+//! - [`bundle`]: the directory shared with the agent
+//! - [`config`]: validates and adjusts `config.json`
+//! - [`isolate`]: detaches the shim from the daemon
+//! - [`namespaces`]: the namespaces that the container joins
+//! - [`overlay`]: mounts the snapshot
+//! - [`users`]: user namespaces and idmapped mounts
+//! - [`binds`]: bind mounts that runtimes cannot set up correctly
+//! - [`rootfs`], [`user_database`], [`file_kind`]: safe access to the container's files
+//! - [`mount_targets`]: validates mount destinations
+//! - [`runtime`]: the interface to libcontainer and to external runtimes
+//! - [`report`]: the pipe on which a process reports a failed exec
+//! - [`serve`]: the event loop for exit, output, the control socket and execs
+//! - [`log`]: container logs
+//! - [`terminal`]: pseudo-terminals
+//! - [`init`]: PID 1 for containers created with `--init`
+//! - [`variables`]: runs a command with environment variables read from files
+//! - [`selinux`]: SELinux labels that mount options cannot set
+//! - [`cgroup`]: freezes, signals, reads and removes cgroups
+//! - [`time`]: timestamps
+//! - [`error`]: the error type
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-#![warn(missing_docs)]
 
 mod binds;
 pub mod bundle;
@@ -55,15 +65,15 @@ pub use init::main as init_main;
 pub use sealed::SealedBinary;
 pub use variables::main as env_main;
 
-/// What the command line asks.
+/// Parsed command-line arguments.
 #[derive(Debug, PartialEq, Eq)]
 struct Arguments {
     bundle: PathBuf,
     cleanup: bool,
 }
 
-/// Runs `shim` with the arguments after the program's name (a leading `shim` is skipped). Must be called before any thread
-/// is started.
+/// Runs `orca shim` with the arguments that follow the program name. A leading `shim` is skipped. Must be called before
+/// any thread is started.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match parse(args) {
         Ok(Arguments { bundle, cleanup: false }) => ExitCode::from(run::run(&bundle)),
@@ -76,7 +86,7 @@ fn conclude(result: Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Standard error may be closed; the exit code still says it.
+            // Standard error may be closed. The exit code still reports the failure.
             let _ = writeln!(std::io::stderr(), "orca shim: {error}");
             ExitCode::from(error.class().exit_code())
         }

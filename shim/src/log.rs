@@ -1,7 +1,9 @@
-//! What becomes of a container's output: lines, in a file and on their way to a server.
+//! Container logging: splits output into lines, writes them to a file and sends them to a log server.
 //!
-//! - [`lines`]: cutting and encoding · [`file`]: rotated files, [`compress`]ed between other work
-//! - [`message`]: what servers are told · [`delivery`]: the queue to one, over a [`link`], with [`tls`] or without
+//! - [`lines`]: line splitting and json-file encoding
+//! - [`file`]: log rotation, with incremental compression in [`compress`]
+//! - [`message`]: journald and syslog message formats
+//! - [`delivery`]: the send queue, which uses a [`link`] with or without [`tls`]
 
 mod compress;
 mod delivery;
@@ -26,7 +28,7 @@ use lines::{Lines, write_line};
 use link::Target;
 use message::{Message, Piece};
 
-/// A container's log.
+/// A container's log destinations: a file, a log server, or both.
 pub struct Log {
     file: Option<LogFile>,
     attrs: Vec<u8>,
@@ -35,19 +37,19 @@ pub struct Log {
     batch: Vec<u8>,
 }
 
-/// A server, and what is known of the lines it is sent.
+/// A log server (journald or syslog) and its send state.
 struct Remote {
     config: RemoteLog,
     delivery: Delivery,
-    /// Of each stream: the piece sent last, if its line goes on.
+    /// For each stream, the last fragment sent of a line that is not complete yet.
     pieces: [Option<Piece>; 2],
 }
 
 impl Log {
-    /// Opens the log of `config`; `None` if nothing is to be kept.
+    /// Opens the log destinations in `config`. Returns `None` if logging is disabled.
     ///
     /// # Errors
-    /// If the file can't be opened.
+    /// Fails if the log file cannot be opened.
     pub fn open(config: &LogConfig) -> Result<Option<Self>> {
         let file = match config.driver {
             LogDriver::None => None,
@@ -72,14 +74,14 @@ impl Log {
         Ok(Some(Self { file, attrs, remote, lines: Default::default(), batch: Vec::new() }))
     }
 
-    /// Lines dropped so far.
+    /// Returns the number of lines dropped so far.
     #[must_use]
     pub fn lost(&self) -> u64 {
         let sent = self.remote.as_ref().map_or(0, |remote| remote.delivery.dropped());
         self.file.as_ref().map_or(0, LogFile::lost) + sent
     }
 
-    /// Takes what was read.
+    /// Logs `bytes` read from `stream`. An incomplete last line is buffered.
     pub fn take(&mut self, stream: Stream, bytes: &[u8]) {
         let Self { file, attrs, remote, lines, batch } = self;
         let time = crate::time::now();
@@ -89,7 +91,7 @@ impl Log {
         self.write();
     }
 
-    /// Takes what never got its newline.
+    /// Logs the buffered last line of `stream`, which has no trailing newline.
     pub fn finish(&mut self, stream: Stream) {
         let Self { file, attrs, remote, lines, batch } = self;
         let time = crate::time::now();
@@ -109,31 +111,31 @@ impl Log {
         }
     }
 
-    /// Gives memory back.
+    /// Frees the write buffer.
     pub fn release_buffers(&mut self) {
         self.batch = Vec::new();
     }
 
-    /// Whether the container has to wait.
+    /// Returns whether the send queue is full, so that the shim must stop reading the container's output.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| remote.delivery.is_full())
     }
 
-    /// What to poll.
+    /// Returns the file descriptor and events to poll for the log server connection.
     #[must_use]
     pub fn interest(&self) -> Option<(RawFd, i16)> {
         self.remote.as_ref()?.delivery.interest()
     }
 
-    /// When there is something to do although nothing happens.
+    /// Returns when [`advance`](Self::advance) must be called even if no I/O event occurs.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let compression = self.file.as_ref().is_some_and(LogFile::is_compressing).then_some(now);
         compression.or_else(|| self.remote.as_ref()?.delivery.deadline())
     }
 
-    /// Does some of what waits; what an operator should know.
+    /// Does a bounded amount of pending compression and sending. Returns a warning for the shim's log, if there is one.
     pub fn advance(&mut self) -> Option<String> {
         if let Some(file) = &mut self.file {
             file.compress_some();
@@ -143,7 +145,7 @@ impl Log {
         remote.delivery.complaint()
     }
 
-    /// Sends what waits, for no longer than `limit`.
+    /// Sends queued messages, blocking for at most `limit`.
     pub fn drain(&mut self, limit: Duration) {
         let deadline = Instant::now() + limit;
         let Some(remote) = &mut self.remote else { return };
@@ -151,13 +153,13 @@ impl Log {
             remote.delivery.advance(Instant::now());
             let (fd, events) = remote.delivery.interest().unwrap_or((-1, 0));
             let mut polled = [libc::pollfd { fd, events, revents: 0 }];
-            // SAFETY: the array is valid for its length; a negative descriptor is only waited for.
+            // SAFETY: the array is valid for its length. poll(2) ignores a negative descriptor and just sleeps.
             unsafe { libc::poll(polled.as_mut_ptr(), 1, 10) };
         }
     }
 }
 
-/// What is done with each line of a stream: encoded for the file, sent to the server.
+/// Returns a closure that encodes each line of `stream` for the log file and queues it for the log server.
 fn keep<'a>(
     file: &'a Option<LogFile>,
     attrs: &'a [u8],
@@ -187,7 +189,7 @@ impl Remote {
         };
         *last = piece.filter(|_| goes_on);
         let message = Message { text, stream, time, piece };
-        // Servers have no use for empty lines, and Docker sends none.
+        // Skip empty lines, as Docker does.
         if text.is_empty() && piece.is_none() {
             return;
         }
@@ -198,7 +200,7 @@ impl Remote {
     }
 }
 
-/// `"attrs":{…},`, or nothing.
+/// Encodes `attrs` as the JSON fragment `"attrs":{…},`. Returns no bytes if `attrs` is empty.
 fn encode_attrs(attrs: &BTreeMap<String, String>) -> serde_json::Result<Vec<u8>> {
     if attrs.is_empty() {
         return Ok(Vec::new());

@@ -14,7 +14,7 @@ use crate::error::{Result, ShimError};
 use crate::file_kind::{DEVPTS, PROCFS, is_null_device, is_on};
 use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within, normalize};
 
-/// Where the embedded runtime mounts nested mounts before they are moved to their targets.
+/// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
 pub const STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
 
 /// The files in `/proc` that may be replaced, as in runc. lxcfs emulates most of them.
@@ -32,14 +32,14 @@ const REPLACEABLE_PROC_FILES: [&str; 11] = [
     "/proc/uptime",
 ];
 
-/// Replaces the destination of each mount by the path it resolves to, and adds the mount to `root` as a planned one.
-/// Masked and read-only paths must not contain a symlink.
+/// Replaces each mount destination with its resolved path and registers it in `root` as a planned mount. Also checks
+/// that masked and read-only paths contain no symlink.
 ///
 /// # Errors
 /// Returns [`ShimError::MountTarget`] for the first target that cannot be resolved or is not allowed.
 pub fn resolve(view: &mut View, root: &mut Rootfs, spec: &ShimSpec) -> Result<()> {
     for directory in KERNEL_DIRECTORIES {
-        // The init layer covers the image, but not what was copied into the container's writable layer.
+        // The init layer hides the image's entries, but not files copied into the container's writable layer.
         let node = root.lookup(directory).map_err(ShimError::io("inspect the container's", directory))?;
         if node.is_some_and(|node| file_type(&node).ok() != Some(FileType::Directory)) {
             let reason = "it is not a directory in the container's file system; recreate the container".into();
@@ -61,7 +61,7 @@ pub fn resolve(view: &mut View, root: &mut Rootfs, spec: &ShimSpec) -> Result<()
         root.plan_mount(&resolved, mount.is_bind().then_some(mount.source.as_path()));
         mount.destination = resolved;
     }
-    // A volume at /sys decides what is at the masked paths in it.
+    // A volume mounted at /sys controls what the masked paths below it resolve to.
     for target in view.protected_paths().map(|path| normalize(path)) {
         let reason = match root.resolve(&target) {
             Ok(resolved) if resolved == target => continue,
@@ -73,13 +73,14 @@ pub fn resolve(view: &mut View, root: &mut Rootfs, spec: &ShimSpec) -> Result<()
     Ok(())
 }
 
-/// Returns whether `path` may only be mounted on by its own name. Images do link to the two exceptions.
+/// Returns whether a mount on `path` must name it directly rather than through a symlink. `/dev/shm` and
+/// `/sys/fs/cgroup` are exempt because real images link to them.
 fn is_reserved(path: &str) -> bool {
     let is_kernel_path = KERNEL_DIRECTORIES.iter().any(|directory| is_within(path, directory));
     path == "/" || (is_kernel_path && !is_within(path, "/dev/shm") && !is_within(path, "/sys/fs/cgroup"))
 }
 
-/// Returns the rule that mounting `mount` on `target` breaks.
+/// Returns the rule that mounting `mount` on `target` would violate, if any.
 fn violation(target: &str, mount: &MountView, spec: &ShimSpec) -> Option<&'static str> {
     let source = || open_path(&mount.source, OFlags::empty()).filter(|_| mount.is_bind());
     let source_is_on = |magic| source().is_some_and(|source| is_on(source, magic));

@@ -1,4 +1,4 @@
-//! The namespaces that a container joins, among those of all others.
+//! Removes other containers' namespace bind mounts from the shim's mount namespace.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -8,12 +8,12 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use crate::error::{Result, ShimError};
 
-/// Unmounts the directories in which namespaces are bound, in the shim's own mount namespace, and binds those that this
-/// container joins again at their places. What the shim and the runtime do with the table of mounts then costs the same
-/// whatever runs beside it.
+/// Unmounts the directories `dirs`, which hold namespace bind mounts, in the shim's mount namespace, and restores only
+/// the namespaces in `joined`. This keeps the cost of mount table operations independent of the number of other
+/// containers.
 ///
 /// # Errors
-/// A namespace that is not there, or what the kernel refuses.
+/// Fails if a joined namespace does not exist, or if a mount or unmount fails.
 pub fn forget_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Path>) -> Result<()> {
     let is_in = |path: &Path| dirs.iter().position(|dir| path.parent() == Some(dir));
     let mut kept = Vec::new();
@@ -23,7 +23,7 @@ pub fn forget_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Path
     for (index, dir) in dirs.iter().enumerate() {
         match umount2(dir, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
             Ok(()) => {}
-            // It is not mounted: the namespaces of a node that was begun by an older daemon.
+            // Not a mount point: the node's namespaces were created by an older daemon.
             Err(nix::Error::EINVAL | nix::Error::ENOENT) => continue,
             Err(errno) => return Err(ShimError::io("unmount", dir)(errno)),
         }

@@ -1,4 +1,4 @@
-//! Mounting a snapshot with overlayfs.
+//! Mounts a snapshot with overlayfs.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
@@ -11,17 +11,19 @@ use rustix::mount::{MoveMountFlags, move_mount};
 use crate::error::{Result, ShimError};
 use crate::users::Namespace;
 
-/// overlayfs' own limit (OVL_MAX_STACK).
+/// The overlayfs limit on lower layers (`OVL_MAX_STACK`).
 const MAX_LAYERS: usize = 500;
 
-/// Mounts `snapshot` at `target`, which is made if it isn't there. The layers have the container's own ids: where those are
-/// not the host's, they are shown through idmapped mounts. With `label` every file has that one.
+/// Mounts `snapshot` at `target`, creating the directory if necessary. Layers store container IDs on disk, so a
+/// container in a user namespace accesses them through idmapped mounts. If `label` is given, every file gets that
+/// SELinux label.
 ///
-/// mount(2) takes one page of options, too little for the paths of many layers, and commas and colons in them would need
-/// escaping. So every directory is opened and named by its number below `/proc/self/fd`: `lowerdir=5:6:7`.
+/// mount(2) accepts only one page of options, which is too little for the paths of many layers, and commas and colons
+/// in paths would need escaping. Each directory is therefore opened and referred to by its descriptor number in
+/// `/proc/self/fd`: `lowerdir=5:6:7`.
 ///
 /// # Errors
-/// If there are no or too many layers, one is missing, or the kernel refuses.
+/// Fails if there are no layers or too many, if a layer is missing, or if the mount fails.
 pub fn mount_snapshot(
     snapshot: &Snapshot,
     target: &Path,
@@ -33,7 +35,7 @@ pub fn mount_snapshot(
     }
     std::fs::create_dir_all(target).map_err(ShimError::io("make", target))?;
     if snapshot.volatile {
-        // Left by an earlier run; overlayfs refuses such a layer until somebody has said that it may be used.
+        // overlayfs refuses to mount a volatile layer again until this marker from the previous run is removed.
         let _ = std::fs::remove_dir_all(snapshot.work.join("work/incompat/volatile"));
     }
     let Some(users) = users else {
@@ -47,16 +49,16 @@ pub fn mount_snapshot(
     let place = users.stage().join("layers");
     std::fs::create_dir_all(&place).map_err(ShimError::io("make", &place))?;
     let layers = Layers::idmapped(snapshot, users, &place)?;
-    // overlayfs makes its own files as whoever has mounted it.
+    // overlayfs creates its internal files with the credentials of the process that mounted it.
     let mounted = users.as_root(|| layers.mount(target, label, snapshot.volatile));
-    // overlayfs has mounts of its own of them.
+    // overlayfs holds private clones of the layer mounts, so the staged mounts can be removed.
     for _ in 0..=snapshot.lower.len() {
         umount2(&place, MntFlags::MNT_DETACH).map_err(ShimError::io("unmount a layer at", &place))?;
     }
     mounted
 }
 
-/// Open directories.
+/// The open layer directories of a snapshot.
 struct Layers {
     lower: Vec<OwnedFd>,
     upper: OwnedFd,
@@ -64,8 +66,8 @@ struct Layers {
 }
 
 impl Layers {
-    /// Idmapped mounts of the layers, one over the other at `place`: before Linux 6.15 overlayfs takes none that is mounted
-    /// nowhere.
+    /// Creates idmapped mounts of the layers and stacks them at `place`. Before Linux 6.15, overlayfs does not accept
+    /// detached mounts.
     fn idmapped(snapshot: &Snapshot, users: &Namespace<'_>, place: &Path) -> Result<Self> {
         let mapped = |path: &Path| {
             let tree = users.idmapped(path)?;
@@ -74,7 +76,7 @@ impl Layers {
             Ok(tree)
         };
         let lower = snapshot.lower.iter().map(|path| mapped(path)).collect::<Result<_>>()?;
-        // Both must be of one mount.
+        // The upper and work directories must be on the same mount.
         let own = snapshot.upper.parent().filter(|own| snapshot.work.parent() == Some(own));
         let own = mapped(own.ok_or_else(|| ShimError::Contradiction {
             key: "snapshot",
@@ -92,7 +94,7 @@ impl Layers {
     fn mount(&self, target: &Path, label: Option<&str>, volatile: bool) -> Result<()> {
         let target_fd = open_directory(target)?;
         let lower: Vec<String> = self.lower.iter().map(|fd| fd.as_raw_fd().to_string()).collect();
-        // Layers must say all there is to know of their files: these are read without a mount, and made into images.
+        // Layers must be self-contained, because they are read without a mount and committed as images.
         let mut options = format!(
             "lowerdir={},upperdir={},workdir={},redirect_dir=off,metacopy=off,index=off",
             lower.join(":"),
@@ -103,7 +105,7 @@ impl Layers {
             options.push_str(",volatile");
         }
         if let Some(label) = label {
-            // A label has commas of its own.
+            // SELinux labels contain commas, so quote the value.
             options.push_str(&format!(",context=\"{label}\""));
         }
         std::env::set_current_dir("/proc/self/fd").map_err(ShimError::io("enter", "/proc/self/fd"))?;

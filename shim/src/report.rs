@@ -1,8 +1,8 @@
-//! How a process that has not executed its command yet tells the shim what went wrong: one pipe per process, closed by
-//! the exec itself. No word and end of file means that the command runs.
+//! The pipe on which a forked process reports to the shim why it could not execute its command. Each process has one
+//! close-on-exec pipe, so end of file without a message means that the command is running.
 //!
-//! libcontainer's errors lose their causes on the way to its parent; it logs them, though. [`capture_causes`] sends those
-//! log events down the same pipe.
+//! libcontainer's errors lose their causes when they are passed to the parent process, but libcontainer logs the
+//! causes. [`capture_causes`] sends those log events through the same pipe.
 
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -17,39 +17,36 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::error::{Result, ShimError};
 
-/// Where log events of this process and those it forks go; -1: nowhere.
+/// The descriptor that receives log events from this process and its forks, or -1 to discard them.
 static CAUSES: AtomicI32 = AtomicI32::new(-1);
-/// A message is cut so that it goes into the pipe at once.
+/// Messages are truncated to this many bytes, so that each write to the pipe is atomic.
 const MAX_MESSAGE: usize = 2048;
 
-/// What is known of a launch.
+/// The status of an attempt to execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing yet.
+    /// The process has neither executed its command nor failed yet.
     Pending,
     /// The command was executed.
     Executed,
-    /// It was not.
+    /// The command could not be executed.
     Failed(ErrorClass, String),
 }
 
-/// The shim's end of the pipe.
+/// The shim's end of the error pipe.
 pub struct Reader {
     fd: std::fs::File,
     text: Vec<u8>,
 }
 
-/// Makes a pipe. The writing end must be dropped by the shim once the process has it.
-///
-/// # Errors
-/// If there are no descriptors left.
+/// Creates an error pipe. The shim must drop the write end once the child process has inherited it.
 pub fn channel() -> Result<(Reader, OwnedFd)> {
     let (read, write) =
         pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).map_err(ShimError::system("make a pipe"))?;
     Ok((Reader { fd: read.into(), text: Vec::new() }, write))
 }
 
-/// Says that the command cannot be executed.
+/// Reports on the pipe `fd` that the command cannot be executed.
 pub fn fail(fd: RawFd, class: ErrorClass, message: &str) {
     let code = match class {
         ErrorClass::CommandNotFound => b'N',
@@ -64,12 +61,13 @@ fn write_line(fd: RawFd, code: u8, message: &str) {
     let mut line = vec![code];
     line.extend(message.bytes().take(MAX_MESSAGE).map(|byte| if byte == b'\n' { b' ' } else { byte }));
     line.push(b'\n');
-    // SAFETY: the buffer is valid for its length; a closed descriptor only makes the call fail, which loses a message.
+    // SAFETY: the buffer is valid for its length. If the descriptor is closed, the call fails and only the message is
+    // lost.
     unsafe { libc::write(fd, line.as_ptr().cast(), line.len()) };
 }
 
 impl Reader {
-    /// Reads what has come.
+    /// Reads the available data without blocking and returns the launch status.
     pub fn poll(&mut self) -> Outcome {
         loop {
             let mut chunk = [0; 1024];
@@ -84,7 +82,8 @@ impl Reader {
         }
     }
 
-    /// The failure written so far: what a process said of itself, else the first log event, which is the deepest cause.
+    /// Returns the failure received so far. The process's own report takes precedence over the first log event, which
+    /// is the root cause.
     #[must_use]
     pub fn judge(&self) -> Option<(ErrorClass, String)> {
         let text = String::from_utf8_lossy(&self.text);
@@ -108,10 +107,10 @@ impl AsRawFd for Reader {
     }
 }
 
-/// Sends libcontainer's error events to `fd` from now on, in this process and in those it forks; -1 stops it.
+/// Sends libcontainer's error events to `fd`, in this process and in its forks. Pass -1 to stop.
 pub fn capture_causes(fd: RawFd) {
     CAUSES.store(fd, Ordering::Relaxed);
-    // It is set already from the second call on.
+    // This fails after the first call, because the subscriber is already set.
     let _ = tracing::subscriber::set_global_default(Causes);
 }
 

@@ -1,7 +1,8 @@
-//! Resolves paths in a container's file system without leaving it.
+//! Resolves paths in a container's file system without escaping it.
 //!
-//! Symlinks are read and expanded here, one component at a time. The kernel only ever gets paths in which it must not
-//! follow any link (openat2(2), `RESOLVE_NO_SYMLINKS`), so neither a symlink nor a magic link of procfs leads to the host.
+//! Symlinks are read and expanded here, one component at a time. The kernel only receives paths in which it must not
+//! follow any link (openat2(2), `RESOLVE_NO_SYMLINKS`), so neither a symlink nor a procfs magic link can reach the
+//! host.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,9 +13,9 @@ use rustix::io::Errno;
 
 use crate::error::{Result, ShimError};
 
-/// As many symlinks as Linux follows in one path (path_resolution(7)).
+/// The maximum number of symlinks that Linux follows in one path (path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
-/// Bounds the work that an image can cause with one path, symlink targets included.
+/// Limits the work that an image can cause with one path, including symlink targets.
 const MAX_COMPONENTS: usize = 1024;
 
 /// A container's root directory, and the mounts that its runtime is going to add.
@@ -30,7 +31,7 @@ struct PlannedMount {
 }
 
 impl Rootfs {
-    /// Opens the root at `path`, which may be `/proc/PID/root`.
+    /// Opens the root directory at `path`, which may be `/proc/PID/root`.
     ///
     /// # Errors
     /// Fails if `path` is not a directory.
@@ -41,16 +42,16 @@ impl Rootfs {
         Ok(Self { root, planned: Vec::new() })
     }
 
-    /// Makes [`resolve`](Self::resolve) and [`lookup`](Self::lookup) see `source`, or an empty directory, at the resolved
-    /// path `target`.
+    /// Makes [`resolve`](Self::resolve) and [`lookup`](Self::lookup) see `source`, or an empty directory, at the
+    /// resolved path `target`.
     pub fn plan_mount(&mut self, target: &str, source: Option<&Path>) {
         self.planned.push(PlannedMount { target: target.to_owned(), source: source.map(Path::to_owned) });
     }
 
-    /// Returns the absolute path that `path` leads to, free of symlinks, `.` and `..`. Missing components are kept.
+    /// Resolves `path` to an absolute path without symlinks, `.` or `..`. Missing components are kept.
     ///
     /// # Errors
-    /// Fails on symlink loops, overlong paths, and a file in the place of a directory.
+    /// Fails on a symlink loop, an overlong path, or a file where a directory is expected.
     pub fn resolve(&self, path: &str) -> io::Result<String> {
         let mut pending: Vec<String> = components(path).rev().map(str::to_owned).collect();
         let (mut resolved, mut symlinks) = (String::new(), 0);
@@ -84,13 +85,14 @@ impl Rootfs {
         }
         match rustix::fs::readlinkat(&node, "", Vec::new()) {
             Ok(target) => target.into_string().map(Some).map_err(|_| Errno::ILSEQ.into()),
-            // /proc/self of a PID namespace that this process is not in.
+            // /proc/self has no target in the procfs of a PID namespace that this process is not in.
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(errno.into()),
         }
     }
 
-    /// Opens the resolved `path` with `O_PATH`, which has no effect on FIFOs and devices. Returns `None` if it is missing.
+    /// Opens the resolved `path` with `O_PATH`, which has no effect on FIFOs and devices. Returns `None` if it is
+    /// missing.
     ///
     /// # Errors
     /// Fails if a parent is a symlink or not a directory.
@@ -108,7 +110,7 @@ impl Rootfs {
         };
         match found {
             Ok(node) => Ok(Some(node)),
-            // A file server that squashes root may deny the shim what it allows the container's user.
+            // A file server with root squashing may deny the shim access that it grants to the container's user.
             Err(Errno::NOENT | Errno::ACCESS) => Ok(None),
             Err(errno) => Err(errno.into()),
         }
@@ -122,11 +124,11 @@ impl Rootfs {
         beneath(&self.root, path, OFlags::empty())
     }
 
-    /// Like [`open_resolved`](Self::open_resolved), but creates what is missing: directories, and at the end a directory
-    /// or an empty file.
+    /// Opens `path` like [`open_resolved`](Self::open_resolved), but creates missing components. The last one is
+    /// created as a directory or an empty file, depending on `is_directory`.
     ///
     /// # Errors
-    /// Also fails if a file is in the place of a directory, or the file system is full or read-only.
+    /// Also fails if a parent is not a directory, or the file system is full or read-only.
     pub fn create(&self, path: &str, is_directory: bool) -> io::Result<OwnedFd> {
         let mut current = self.root.try_clone()?;
         let mut names = components(path).peekable();
@@ -157,7 +159,7 @@ impl Rootfs {
     }
 }
 
-/// Where the runtime mounts the kernel's file systems. It also writes below them by path.
+/// The directories where the runtime mounts kernel file systems. The runtime also writes below them by path.
 pub const KERNEL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 
 fn beneath(directory: &OwnedFd, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
@@ -173,14 +175,11 @@ fn create_entry(directory: &OwnedFd, name: &str, is_directory: bool) -> Result<(
         let flags = OFlags::CREATE | OFlags::EXCL | OFlags::RDONLY | OFlags::CLOEXEC;
         openat(directory, name, flags, Mode::from_raw_mode(0o644)).map(drop)
     };
-    // Another container that shares the volume may have been first.
+    // Another container that shares the volume may have created the entry first.
     created.or_else(|errno| if errno == Errno::EXIST { Ok(()) } else { Err(errno) })
 }
 
 /// Returns the type of an open file.
-///
-/// # Errors
-/// Fails if fstat(2) does.
 pub fn file_type(node: &OwnedFd) -> io::Result<FileType> {
     Ok(FileType::from_raw_mode(rustix::fs::fstat(node)?.st_mode))
 }
@@ -189,7 +188,7 @@ fn components(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.split('/').filter(|name| !matches!(*name, "" | "."))
 }
 
-/// Makes `path` absolute and removes `.`, `..` and repeated slashes, without looking at any file.
+/// Makes `path` absolute and removes `.`, `..` and repeated slashes, without accessing the file system.
 #[must_use]
 pub fn normalize(path: &str) -> String {
     let mut names = Vec::new();

@@ -1,4 +1,4 @@
-//! One shim from its first instruction to its last: read the bundle, leave the daemon, make the container, serve it.
+//! The shim's lifecycle: reads the bundle, detaches from the daemon, creates the container and supervises it.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -21,8 +21,8 @@ use crate::runtime::process::ExecTemplate;
 use crate::serve::{Parts, Supervisor, announce, make};
 use crate::{isolate, mount_targets, namespaces, overlay, selinux, shared, user_database, users};
 
-/// Runs the container of `bundle` to its end. Returns the process's exit code: 0 if there is an exit record, else Docker's
-/// code for the failure.
+/// Runs the container in the bundle at `path` until it exits. Returns the shim's exit code: 0 if an exit record was
+/// written, otherwise Docker's code for the failure.
 pub fn run(path: &Path) -> u8 {
     match attempt(path) {
         Ok(()) => 0,
@@ -51,7 +51,7 @@ fn attempt(path: &Path) -> Result<()> {
 }
 
 fn hold(bundle: Bundle, spec: ShimSpec) -> Result<()> {
-    // Held until this process ends.
+    // Held until this process exits.
     let _lock = bundle.lock()?;
     for stale in [EXIT_FILE, ERROR_FILE] {
         bundle.remove(stale);
@@ -64,7 +64,7 @@ fn hold(bundle: Bundle, spec: ShimSpec) -> Result<()> {
         Err(error) => {
             let failure = error.failure(generation);
             if let Ok(bundle) = Bundle::open(&path) {
-                // The report on standard output says the same.
+                // The same failure is also reported on standard output.
                 let _ = bundle.write(ERROR_FILE, &serde_json::to_vec(&failure).unwrap_or_default());
                 bundle.release_reserve();
                 bundle.unlisten();
@@ -75,7 +75,7 @@ fn hold(bundle: Bundle, spec: ShimSpec) -> Result<()> {
 }
 
 fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
-    // Bound first, so that a daemon that starts meanwhile finds a shim that will answer.
+    // Bind the socket first, so that a daemon that starts in the meantime can connect and wait for a response.
     let listener = bundle.listen(SOCKET_FILE)?;
     let bytes = bundle.read(CONFIG_FILE)?;
     let mut view: View = parse(&bundle, &bytes)?;
@@ -92,11 +92,11 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let donors = shared::Donors::hold(&spec.donors)?;
     let mut binds = Binds::take(&view, &spec)?;
     isolate::leave_parent()?;
-    // What is staged is named in the configuration by another place.
+    // The configuration refers to staged namespaces by their staging path, so add their source paths.
     let staged = spec.users.iter().flat_map(|users| &users.binds).filter(|bind| bind.namespace);
     let joined = view.joined().chain(staged.map(|bind| bind.source.as_path()));
     namespaces::forget_others(&spec.namespace_dirs, joined)?;
-    // Reads the table of mounts, which is short only now.
+    // This reads the mount table, so do it only after the table has been shortened.
     let cgroup = Cgroup::of(&spec.cgroup)?;
     let root = view.root(bundle.path());
     let users = spec.users.as_ref().map(users::Namespace::open).transpose()?;
@@ -113,7 +113,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
         users::fill_stage(staged, namespace)?;
     }
     let state_dir = bundle.path().join(&spec.state_dir);
-    // A predecessor that was killed may have left it.
+    // A killed shim may have left the directory behind.
     let _ = std::fs::remove_dir_all(&state_dir);
     let mut rootfs = Rootfs::open(&root)?;
     if spec.create_cwd {
@@ -128,7 +128,8 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let uid = view.uid();
     theirs.give_to(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
     let mut runtime = runtime(&bundle, &spec, &view, &bytes, rootfs, &state_dir)?;
-    // The first process is in the cgroup now, and has not executed anything of the image yet. Other runtimes do it all.
+    // The init process is now in the cgroup and has not run any code from the image. External runtimes apply these
+    // settings themselves.
     let complete = |launched: crate::runtime::Launched| match spec.runtime {
         Some(_) => Ok(launched),
         None => {
@@ -151,7 +152,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     };
     let pid = launched.pid;
     let parts = Parts { bundle, spec, cgroup, runtime, listener, log };
-    // From here on the supervisor would only fail for want of descriptors; the container's process ends with the shim then.
+    // The supervisor can only fail here if it runs out of file descriptors. The container is then killed.
     Supervisor::new(parts, launched, ours).inspect_err(|_| crate::cgroup::send(pid, libc::SIGKILL))
 }
 
@@ -159,7 +160,7 @@ fn parse<T: serde::de::DeserializeOwned>(bundle: &Bundle, bytes: &[u8]) -> Resul
     serde_json::from_slice(bytes).map_err(|source| ShimError::Json { path: bundle.path().join(CONFIG_FILE), source })
 }
 
-/// Chooses the runtime, and writes its copy of the configuration `bytes`, with resolved paths, into `state_dir`.
+/// Selects the runtime and writes its copy of the configuration `bytes`, with resolved paths, to `state_dir`.
 fn runtime(
     bundle: &Bundle,
     spec: &ShimSpec,
@@ -182,7 +183,7 @@ fn runtime(
     config["process"]["env"] = json!(env);
     config["root"]["path"] = json!(view.root(bundle.path()).to_string_lossy());
     set_destinations(&mut config, view.mounts());
-    // Hooks get this directory as the bundle, which by convention is named after the container.
+    // Hooks receive this directory as the bundle path, which by convention is named after the container.
     let dir = state_dir.join("bundle").join(&spec.container_id);
     let template = ExecTemplate { config: source.clone(), group_add: spec.group_add.clone() };
     let runtime: Box<dyn Runtime> = if let Some(program) = &spec.runtime {
@@ -203,9 +204,9 @@ fn runtime(
     Ok(runtime)
 }
 
-/// Leaves nothing of a container that could not be made.
+/// Removes the processes, cgroups and runtime state of a container whose creation failed.
 fn clear(cgroup: &Cgroup, runtime: &mut dyn Runtime) {
-    // The failure that brought us here is the one to report.
+    // Ignore errors here, so that the original failure is the one reported.
     let _ = cgroup.kill(crate::serve::reap_all);
     let _ = cgroup.remove();
     let _ = runtime.delete();

@@ -1,5 +1,5 @@
-//! The seam in front of whatever makes containers. The shim's loop knows this trait only; libcontainer is behind
-//! [`embedded`], a runtime that is a program of its own behind [`external`].
+//! The container runtime interface. The shim's event loop uses only the [`Runtime`] trait. [`embedded`] implements it
+//! with libcontainer, and [`external`] with a separate binary such as runc.
 
 mod command;
 mod confine;
@@ -18,67 +18,54 @@ use model::shim::ExecRequest;
 use crate::error::Result;
 use crate::report;
 
-/// What a process gets as standard input, output and error.
+/// The standard input, output and error of a container process.
 pub enum ProcessIo {
-    /// Three descriptors.
-    Streams {
-        /// Standard input.
-        stdin: OwnedFd,
-        /// Standard output.
-        stdout: OwnedFd,
-        /// Standard error.
-        stderr: OwnedFd,
-    },
+    /// Separate file descriptors for the three streams.
+    Streams { stdin: OwnedFd, stdout: OwnedFd, stderr: OwnedFd },
     /// A new pseudo-terminal.
     Terminal,
 }
 
 impl ProcessIo {
-    /// Gives pipes to the user who will read and write them, as the host numbers it: that one may open them anew by
+    /// Changes the owner of the pipes to the host UID `uid`, so that the process can reopen them through paths such as
     /// `/dev/stdout`.
-    ///
-    /// # Errors
-    /// If the kernel refuses.
     pub fn give_to(&self, uid: Option<u32>) -> Result<()> {
         let (Self::Streams { stdin, stdout, stderr }, Some(uid)) = (self, uid) else { return Ok(()) };
         crate::users::give_pipes([stdin, stdout, stderr], uid)
     }
 }
 
-/// A process that has been made and will execute its command, or say why not.
+/// A process that has been created but may not have executed its command yet.
 pub struct Launched {
-    /// As the host numbers it; a child of the shim.
+    /// The PID on the host. The process is a child of the shim.
     pub pid: i32,
-    /// The terminal's master, if it has one.
+    /// The pseudo-terminal master, if the process has a terminal.
     pub terminal: Option<OwnedFd>,
-    /// Ends when the command has been executed.
+    /// The error pipe, which reaches end of file once the command has been executed.
     pub outcome: report::Reader,
 }
 
-/// Makes, starts, enters and removes one container. Everything it creates is a child of the calling process, which has
-/// one thread.
+/// Creates, starts, runs commands in and deletes one container. Every process that it creates is a child of the calling
+/// process, which must be single-threaded.
 pub trait Runtime {
-    /// Makes the container; its first process waits for [`Runtime::start`].
+    /// Creates the container. Its init process waits for [`Runtime::start`].
     ///
     /// # Errors
-    /// Classified, with nothing left behind but the cgroup.
+    /// Returns a classified error. Only the cgroup is left behind.
     fn create(&mut self, io: ProcessIo) -> Result<Launched>;
 
-    /// Lets the first process execute its command.
+    /// Lets the init process execute its command.
     ///
     /// # Errors
-    /// If it is gone.
+    /// Fails if the init process has exited.
     fn start(&mut self) -> Result<()>;
 
-    /// Makes one more process in the running container.
+    /// Starts an additional process in the running container.
     ///
     /// # Errors
-    /// If the request can't be had or the kernel refuses.
+    /// Fails if the request is invalid or the process cannot be created.
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched>;
 
-    /// Removes what the runtime keeps about the container. Processes and cgroups are the caller's.
-    ///
-    /// # Errors
-    /// If files can't be removed.
+    /// Removes the runtime's state for the container. The caller is responsible for processes and cgroups.
     fn delete(&mut self) -> Result<()>;
 }

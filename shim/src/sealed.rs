@@ -1,7 +1,7 @@
-//! The executable that shims run: one sealed copy in memory for all of a daemon's shims.
+//! The executable that shims run: one sealed in-memory copy shared by all shims of a daemon.
 //!
-//! A process in a container can reach the executable of the process that entered it (CVE-2019-5736); a sealed memfd can't be
-//! written, and it also keeps old shims' code when the file on disk is upgraded.
+//! A process in a container can reach the executable of the process that entered it (CVE-2019-5736). A sealed memfd
+//! cannot be written to. It also preserves the code of running shims when the file on disk is upgraded.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -16,32 +16,32 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use crate::error::{Result, ShimError};
 use crate::users::{UNCHANGED, set_attributes};
 
-/// Since Linux 6.3. (memfd_create(2))
+/// Available since Linux 6.3 (memfd_create(2)).
 const MFD_EXEC: libc::c_uint = 0x10;
 
-/// What to execute for a shim.
+/// A write-protected executable from which shims are started.
 #[derive(Debug)]
 pub enum SealedBinary {
-    /// A sealed copy.
+    /// A copy in a sealed memfd.
     Memory(OwnedFd),
-    /// A detached read-only mount of the executable, where the host forbids executable memory files
-    /// (`vm.memfd_noexec=2`). ETXTBSY would protect the file only until the last process that runs it exits.
+    /// A detached read-only mount of the executable, used if the host forbids executable memfds (`vm.memfd_noexec=2`).
+    /// `ETXTBSY` would protect the file only until the last process that runs it exits.
     ReadOnlyMount(OwnedFd),
 }
 
 impl SealedBinary {
-    /// Copies the running executable.
+    /// Creates a sealed copy of the running executable.
     ///
     /// # Errors
-    /// If there is no memory for it.
+    /// Fails if there is not enough memory.
     pub fn of_current() -> Result<Self> {
         Self::of(Path::new("/proc/self/exe"))
     }
 
-    /// Copies `executable`.
+    /// Creates a sealed copy of `executable`.
     ///
     /// # Errors
-    /// If it can't be read, or there is no memory for it.
+    /// Fails if the file cannot be read or there is not enough memory.
     pub fn of(executable: &Path) -> Result<Self> {
         let Some(fd) = create_memory_file()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
         let mut source = File::open(executable).map_err(ShimError::io("open", executable))?;
@@ -52,8 +52,8 @@ impl SealedBinary {
         Ok(Self::Memory(copy.into()))
     }
 
-    /// A command that runs `orca shim --bundle BUNDLE`: no standard input, standard error discarded, and standard output a
-    /// pipe on which one [`Report`](model::shim::Report) line comes.
+    /// Returns a command that runs `orca shim --bundle BUNDLE`. Standard input and error are `/dev/null`. Standard
+    /// output is a pipe that receives one [`Report`](model::shim::Report) line.
     #[must_use]
     pub fn shim(&self, bundle: &Path) -> Command {
         let mut command = self.command();
@@ -61,7 +61,8 @@ impl SealedBinary {
         command
     }
 
-    /// A command that runs `orca shim --cleanup --bundle BUNDLE`; it prints its error and ends 0 or 125.
+    /// Returns a command that runs `orca shim --cleanup --bundle BUNDLE`. It exits with 0, or prints an error and exits
+    /// with 125.
     #[must_use]
     pub fn cleanup(&self, bundle: &Path) -> Command {
         let mut command = self.command();
@@ -73,12 +74,12 @@ impl SealedBinary {
         self.program("shim")
     }
 
-    /// A command that runs this program's hidden subcommand `word`: no standard input, a pipe as standard output, standard
-    /// error discarded.
+    /// Returns a command that runs the hidden subcommand `word` of this binary. Standard input and error are
+    /// `/dev/null`, and standard output is a pipe.
     #[must_use]
     pub fn program(&self, word: &str) -> Command {
         let (Self::Memory(fd) | Self::ReadOnlyMount(fd)) = self;
-        // The descriptor is close-on-exec; the kernel opens this name before it closes anything.
+        // The descriptor is close-on-exec, but the kernel opens this path before it closes any descriptors.
         let mut command = Command::new(format!("/proc/self/fd/{}", fd.as_raw_fd()));
         command.arg(word).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).env_clear();
         std::os::unix::process::CommandExt::arg0(&mut command, "orca");
@@ -94,7 +95,7 @@ fn read_only_mount(executable: &Path) -> Result<OwnedFd> {
     Ok(mount)
 }
 
-/// An executable, sealable memory file; `None` where the host forbids it.
+/// Creates an executable, sealable memfd. Returns `None` if the host forbids executable memfds.
 fn create_memory_file() -> Result<Option<OwnedFd>> {
     let name = CString::from(c"orca-shim");
     let base = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
@@ -102,13 +103,13 @@ fn create_memory_file() -> Result<Option<OwnedFd>> {
         // SAFETY: memfd_create(2) reads a valid C string and returns a new descriptor or -1.
         let fd = unsafe { libc::memfd_create(name.as_ptr(), flags) };
         if fd >= 0 {
-            // SAFETY: it was just made and nobody else owns it.
+            // SAFETY: the descriptor was just created and has no other owner.
             return Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) }));
         }
         match io::Error::last_os_error() {
-            // vm.memfd_noexec=2.
+            // The host has set vm.memfd_noexec=2.
             error if error.raw_os_error() == Some(libc::EACCES) => return Ok(None),
-            // A kernel that doesn't know MFD_EXEC makes executable ones without it.
+            // Kernels that do not support MFD_EXEC create executable memfds by default.
             error if error.raw_os_error() == Some(libc::EINVAL) && flags != base => {}
             error => return Err(ShimError::system("make a memory file")(error)),
         }

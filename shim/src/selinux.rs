@@ -1,4 +1,4 @@
-//! What the labels of SELinux need beyond options of mounts.
+//! SELinux labelling that mount options cannot do.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,14 +10,14 @@ use rustix::io::Errno;
 use crate::error::{Result, ShimError};
 use crate::file_kind::{MQUEUE, PROCFS, is_on};
 
-/// Where containers have their message queues. (mq_overview(7))
+/// The mount point of POSIX message queues, relative to the container's root (mq_overview(7)).
 const QUEUES: &str = "dev/mqueue";
 
-/// Sets the label of the program that this thread executes next.
+/// Sets the SELinux label for this thread's next exec.
 ///
 /// # Errors
-/// Fails if `/proc` is not procfs or a mount covers the attribute file (CVE-2019-16884, CVE-2025-52881), or if the kernel
-/// refuses the label.
+/// Fails if `/proc` is not procfs or a mount covers the attribute file (CVE-2019-16884, CVE-2025-52881), or if the
+/// kernel rejects the label.
 pub fn set_exec_label(label: &str) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let proc = rustix::fs::open("/proc", flags, Mode::empty())?;
@@ -29,15 +29,16 @@ pub fn set_exec_label(label: &str) -> io::Result<()> {
     File::from(attribute).write_all(label.as_bytes())
 }
 
-/// Gives a container's message queues the label of its files, as runc does. One without has none to be labelled.
+/// Applies the mount label to the container's `/dev/mqueue`, as runc does. Does nothing if no mqueue file system is
+/// mounted there.
 ///
 /// # Errors
-/// If the kernel refuses the label.
+/// Fails if the kernel rejects the label.
 pub fn label_queues(pid: i32, label: &str) -> Result<()> {
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let opened = rustix::fs::open(&root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
     let opened = opened.map_err(ShimError::io("open", &root))?;
-    // The image says what is there: its links lead nowhere else.
+    // The image controls this path, so its symlinks must resolve inside the rootfs.
     let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let queues =
         match openat2(&opened, QUEUES, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty(), rules) {

@@ -1,8 +1,13 @@
-//! The shim's loop: one thread, one poll(2), over the container's output, its exit, the socket and its clients.
+//! The shim's event loop. A single thread polls the container's output, its exit, the control socket and the clients.
 //!
-//! - [`clients`]: connections and their buffers · [`requests`]: what clients ask · [`execs`]: processes beside the first
-//! - [`streams`]: input and output · [`ending`]: from the first process's exit to the last byte · [`wake`]: what poll says
-//! - [`lease`]: containers that must not run when no manager hears their node · [`bypass`]: output that goes past the daemon
+//! - [`clients`]: connections and their buffers
+//! - [`requests`]: request handling
+//! - [`execs`]: exec processes
+//! - [`streams`]: standard input and output
+//! - [`ending`]: shutdown after the init process exits
+//! - [`wake`]: one iteration of the poll loop
+//! - [`lease`]: kills the container when its node loses contact with the managers
+//! - [`bypass`]: exec output that bypasses the daemon
 
 mod backlog;
 mod bypass;
@@ -36,26 +41,26 @@ use execs::Exec;
 pub use streams::{ContainerIo, make};
 use streams::{Output, Sink};
 
-/// How long output may still come from processes that outlive the one that ended but hold its pipe.
+/// How long to wait for more output after a process exits, if other processes still hold its pipes open.
 const DRAIN: Duration = Duration::from_millis(100);
-/// After this long with nothing to do, buffers are given back.
+/// Idle time after which buffers are freed.
 const IDLE: Duration = Duration::from_millis(500);
-/// What is read at once.
+/// Maximum number of bytes per read.
 const CHUNK: usize = 128 * 1024;
 
-/// Where the container's first process is in its life.
+/// The lifecycle phase of the container's init process.
 enum Phase {
-    /// Waits to be started.
+    /// Waiting to be started.
     Created,
-    /// Was told to execute its command.
+    /// The start was requested, but the command has not been executed yet.
     Starting,
-    /// Did.
+    /// The command has been executed.
     Running,
-    /// Is over.
+    /// The init process has exited.
     Ended,
 }
 
-/// One container and everything that hangs on it.
+/// Supervises one container, including its streams, log, execs and clients.
 pub struct Supervisor {
     bundle: Bundle,
     spec: ShimSpec,
@@ -67,7 +72,7 @@ pub struct Supervisor {
     outcome: Option<report::Reader>,
     phase: Phase,
     paused: bool,
-    /// The client that waits for the start; none with `start_immediately`.
+    /// The ID of the client that is waiting for the start. `None` with `start_immediately`.
     starter: Option<u64>,
     started_at: Option<u64>,
     failure: Option<ShimError>,
@@ -82,27 +87,25 @@ pub struct Supervisor {
     buffer: Vec<u8>,
 }
 
-/// What a supervisor needs from those who made the container.
+/// The resources that a [`Supervisor`] takes over after the container has been created.
 pub struct Parts {
-    /// The open bundle.
     pub bundle: Bundle,
-    /// Its `shim.json`.
+    /// The contents of `shim.json`.
     pub spec: ShimSpec,
-    /// The container's cgroups.
     pub cgroup: Cgroup,
-    /// Who made it.
+    /// The runtime that created the container.
     pub runtime: Box<dyn Runtime>,
-    /// The bundle's socket.
+    /// The control socket in the bundle.
     pub listener: UnixListener,
-    /// The log.
+    /// `None` if logging is disabled.
     pub log: Option<Log>,
 }
 
 impl Supervisor {
-    /// Takes charge of a created container.
+    /// Creates a supervisor for a created container.
     ///
     /// # Errors
-    /// If there are no descriptors left.
+    /// Fails if the process has run out of file descriptors.
     pub fn new(parts: Parts, launched: Launched, io: ContainerIo) -> Result<Self> {
         let signals = SignalFd::with_flags(&isolate::blocked_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
             .map_err(ShimError::system("open a signal descriptor"))?;
@@ -134,10 +137,10 @@ impl Supervisor {
         })
     }
 
-    /// Serves until the container is over and its record is written.
+    /// Runs the event loop until the container has exited and its exit record is written.
     ///
     /// # Errors
-    /// If the container's command could not be executed; nothing is left of the container then.
+    /// Fails if the container's command could not be executed. The container has been removed in that case.
     pub fn run(mut self) -> Result<ExitRecord> {
         if self.spec.start_immediately {
             self.begin_start(None);
@@ -151,7 +154,7 @@ impl Supervisor {
         self.finish()
     }
 
-    /// Tells the first process to execute its command; how that went comes later, in [`Self::note_start`].
+    /// Lets the init process execute its command. [`Self::note_start`] handles the result later.
     fn begin_start(&mut self, client: Option<u64>) {
         self.starter = client;
         self.phase = Phase::Starting;
@@ -168,7 +171,7 @@ impl Supervisor {
         crate::cgroup::send(self.pid, libc::SIGKILL);
     }
 
-    /// Looks whether the first process has executed its command.
+    /// Checks whether the init process has executed its command.
     fn note_start(&mut self) {
         let Some(reader) = &mut self.outcome else { return };
         match reader.poll() {
@@ -196,7 +199,7 @@ impl Supervisor {
         }
     }
 
-    /// How long poll may wait.
+    /// Returns the timeout for the next poll, or `None` to wait indefinitely.
     fn patience(&self) -> Option<Duration> {
         let now = Instant::now();
         let deadlines =
@@ -207,7 +210,7 @@ impl Supervisor {
         next.into_iter().chain(idle).min()
     }
 
-    /// Standard input of all processes.
+    /// Returns the standard input sinks of the init process and all execs.
     fn sinks(&mut self) -> impl Iterator<Item = &mut Sink> {
         self.execs.iter_mut().filter_map(|exec| exec.stdin.as_mut()).chain(&mut self.input)
     }
@@ -244,13 +247,14 @@ impl Supervisor {
     }
 }
 
-/// Prints the report and lets go of standard output. The daemon may be gone; then nobody reads it.
+/// Prints `report` for the daemon and closes standard output. The daemon may already have exited.
 pub fn announce(report: &Report) {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
-    // SAFETY: the buffer is valid for its length; SIGPIPE is blocked, so a closed pipe is an ignored error.
+    // SAFETY: the buffer is valid for its length. SIGPIPE is blocked, so a closed pipe only causes an error, which is
+    // ignored.
     unsafe { libc::write(libc::STDOUT_FILENO, line.as_ptr().cast(), line.len()) };
-    // Without /dev/null the pipe stays open, which only delays the daemon's end of file.
+    // If /dev/null cannot be opened, the pipe stays open, which only delays end of file for the daemon.
     let _ = isolate::detach_stdout();
 }
 

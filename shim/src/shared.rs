@@ -1,4 +1,5 @@
-//! The /dev/shm of another container: a file system of its own, which does not come with the IPC namespace.
+//! Support for sharing namespaces with another container. This includes its `/dev/shm`, which is a separate file system
+//! and not part of the IPC namespace.
 
 use std::fs::File;
 use std::io::Read;
@@ -14,25 +15,26 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use crate::error::{Result, ShimError};
 
 const SHM: &str = "/dev/shm";
-/// How much of /proc/PID/cgroup is read.
+/// Maximum number of bytes read from `/proc/PID/cgroup`.
 const CGROUP_MAX: u64 = 64 << 10;
 
-/// The processes by which a container joins namespaces of others, held so that they are known to be what they were.
+/// The processes whose namespaces a container joins, held as pidfds to guard against PID reuse.
 pub struct Donors(Vec<OwnedFd>);
 
 impl Donors {
-    /// Takes hold of them.
+    /// Opens a pidfd for each process.
     ///
     /// # Errors
-    /// If one of these numbers is not the container's process any more.
+    /// Fails if a PID no longer belongs to the expected container.
     pub fn hold(donors: &[Donor]) -> Result<Self> {
         donors.iter().map(hold).collect::<Result<Vec<_>>>().map(Self)
     }
 
-    /// Whether all of them have lived until now: what was opened by their numbers meanwhile was theirs.
+    /// Checks that all processes are still running, which proves that anything opened through their PIDs belonged to
+    /// them.
     ///
     /// # Errors
-    /// If one has ended.
+    /// Fails if one of the processes has exited.
     pub fn confirm(&self) -> Result<()> {
         let mut polled: Vec<PollFd<'_>> = self.0.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)).collect();
         match poll(&mut polled, PollTimeout::ZERO).map_err(ShimError::system("look at the other container"))? {
@@ -56,17 +58,17 @@ fn hold(donor: &Donor) -> Result<OwnedFd> {
     let file = openat(&dir, "cgroup", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(|_| gone())?;
     let mut groups = String::new();
     let read = File::from(file).take(CGROUP_MAX).read_to_string(&mut groups);
-    // Whose it is its cgroup says.
+    // The cgroup path shows which container the process belongs to.
     if read.is_err() || !groups.contains(&donor.container_id) {
         return Err(gone());
     }
     Ok(process)
 }
 
-/// Does `work` in the mount namespace of process `pid`, where paths begin at that one's root.
+/// Runs `work` in the mount namespace of process `pid`, where paths resolve from that namespace's root.
 ///
 /// # Errors
-/// Those of `work`, or if the process is gone.
+/// Returns the error from `work`, or fails if the process has exited.
 pub fn among_mounts_of<T>(pid: i32, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let path = format!("/proc/{pid}/ns/mnt");
     let theirs = File::open(&path).map_err(ShimError::io("open", &path))?;
@@ -77,12 +79,13 @@ pub fn among_mounts_of<T>(pid: i32, work: impl FnOnce() -> Result<T>) -> Result<
     done
 }
 
-/// Mounts the /dev/shm of the container of process `shared.pid` at `shared.target`, in the shim's own mount namespace.
+/// Mounts the `/dev/shm` of the container of process `shared.pid` at `shared.target` in the shim's mount namespace.
 ///
-/// A mount of another namespace can't be bound by its path, so a copy is taken over there and put down here.
+/// A mount in another namespace cannot be bind-mounted by path, so it is cloned in that namespace and attached in this
+/// one.
 ///
 /// # Errors
-/// If the other container is gone or has no /dev/shm.
+/// Fails if the other container has exited or has no `/dev/shm`.
 pub fn mount_shm(shared: &SharedShm) -> Result<()> {
     std::fs::create_dir_all(&shared.target).map_err(ShimError::io("make", &shared.target))?;
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_SYMLINK_NOFOLLOW;
@@ -101,7 +104,7 @@ mod tests {
     fn a_process_is_known_to_be_what_it_was() {
         let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
-        // Every line of its cgroups has one.
+        // Every line of /proc/PID/cgroup contains "/", so this ID always matches.
         let donor = Donor { pid, container_id: "/".into() };
         let held = Donors::hold(std::slice::from_ref(&donor)).unwrap();
         held.confirm().unwrap();

@@ -1,4 +1,4 @@
-//! Pseudo-terminals: receiving the master that a container's process opened in its own `/dev/pts`, and sizing it.
+//! Pseudo-terminals: receives the master that a container process opened in the container's `/dev/pts`, and resizes it.
 
 use std::fs::File;
 use std::io::IoSliceMut;
@@ -14,17 +14,14 @@ use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::error::{Result, ShimError};
 
-/// Where libcontainer delivers the master (OCI's console socket).
+/// The OCI console socket, on which the runtime sends the pseudo-terminal master.
 pub struct ConsoleListener {
     listener: UnixListener,
     path: PathBuf,
 }
 
 impl ConsoleListener {
-    /// Listens in `dir`.
-    ///
-    /// # Errors
-    /// If the socket can't be bound.
+    /// Listens on `console.sock` in `dir`.
     pub fn bind(dir: &Path) -> Result<Self> {
         let path = dir.join("console.sock");
         let fault = || ShimError::io("bind", &path);
@@ -34,29 +31,30 @@ impl ConsoleListener {
         Ok(Self { listener, path })
     }
 
-    /// The socket's path, which may be longer than an address holds: connect through a link, as libcontainer does.
+    /// Returns the socket's path. It may be too long for a socket address, so connect through a symlink, as
+    /// libcontainer does.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The master; the socket is removed.
+    /// Accepts a connection, removes the socket and receives the terminal master.
     ///
     /// # Errors
-    /// If none came within `limit`.
+    /// Fails if no master arrives within `limit`.
     pub fn accept(&self, limit: Duration) -> Result<OwnedFd> {
         wait_readable(self.listener.as_fd(), limit)?;
         let (stream, _) = self.listener.accept().map_err(ShimError::io("accept on", &self.path))?;
-        // It lies in a directory that is removed with the container anyway.
+        // Ignore errors: the directory is removed with the container anyway.
         let _ = std::fs::remove_file(&self.path);
         receive_master(&stream, limit)
     }
 }
 
-/// The descriptor that comes over `socket`.
+/// Receives the terminal master over `socket`.
 ///
 /// # Errors
-/// If the other side closes it, or nothing comes within `limit`.
+/// Fails if the peer closes the socket or nothing arrives within `limit`.
 pub fn receive_master(socket: impl AsFd, limit: Duration) -> Result<OwnedFd> {
     wait_readable(socket.as_fd(), limit)?;
     let mut name = [0; 64];
@@ -76,7 +74,7 @@ pub fn receive_master(socket: impl AsFd, limit: Duration) -> Result<OwnedFd> {
 fn wait_readable(fd: std::os::fd::BorrowedFd<'_>, limit: Duration) -> Result<()> {
     let mut poll = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     let millis = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
-    // SAFETY: one valid pollfd.
+    // SAFETY: the pointer refers to one valid pollfd.
     match unsafe { libc::poll(&raw mut poll, 1, millis) } {
         1 => Ok(()),
         0 => Err(ShimError::system("receive the terminal")(std::io::Error::from(std::io::ErrorKind::TimedOut))),
@@ -84,10 +82,10 @@ fn wait_readable(fd: std::os::fd::BorrowedFd<'_>, limit: Duration) -> Result<()>
     }
 }
 
-/// Sets a terminal's size by its master.
+/// Sets the size of a terminal through its master.
 ///
 /// # Errors
-/// If it is no terminal.
+/// Fails if `master` is not a terminal.
 pub fn resize(master: impl AsFd, size: TerminalSize) -> Result<()> {
     let size = Winsize { ws_row: size.rows, ws_col: size.cols, ws_xpixel: 0, ws_ypixel: 0 };
     tcsetwinsize(master, size).map_err(ShimError::system("resize the terminal"))

@@ -1,17 +1,16 @@
-//! Wall time, and how Docker's log files write it.
+//! Wall-clock time, and the timestamp format of Docker's log files.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Nanoseconds since the epoch.
+/// Returns the current time in nanoseconds since the epoch.
 #[must_use]
 pub fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A moment in UTC.
+/// A calendar date and time in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Civil {
     pub year: u64,
     pub month: u64,
@@ -22,13 +21,13 @@ pub struct Civil {
     pub nanos: u64,
 }
 
-/// The moment so many nanoseconds after the epoch.
+/// Converts nanoseconds since the epoch to a UTC date and time.
 #[must_use]
 pub fn civil(nanos: u64) -> Civil {
     let (seconds, nanos) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
     let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Days to civil date over 400-year eras that begin on 1 March (Howard Hinnant, "chrono-compatible low-level date
-    // algorithms").
+    // Convert days to a calendar date using 400-year eras that start on 1 March (Howard Hinnant, "chrono-compatible
+    // low-level date algorithms").
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -40,7 +39,7 @@ pub fn civil(nanos: u64) -> Civil {
     Civil { year, month, day, hour: second / 3600, minute: second / 60 % 60, second: second % 60, nanos }
 }
 
-/// Appends `nanos` since the epoch as RFC 3339 in UTC with nine digits of fraction.
+/// Appends `nanos` since the epoch as an RFC 3339 timestamp in UTC with nine fractional digits.
 pub fn write_rfc3339(nanos: u64, out: &mut Vec<u8>) {
     let Civil { year, month, day, hour, minute, second, nanos } = civil(nanos);
     digits(year, 4, out);

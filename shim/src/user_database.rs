@@ -14,7 +14,7 @@ use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within};
 const PASSWD: &str = "/etc/passwd";
 const GROUP: &str = "/etc/group";
 
-/// Reads both files. A missing file is empty.
+/// Reads the container's `/etc/passwd` and `/etc/group`. A missing file is treated as empty.
 ///
 /// # Errors
 /// Fails if either is too large, is not a regular file, or is provided by the kernel.
@@ -48,7 +48,7 @@ fn text(root: &Rootfs, path: &str) -> io::Result<String> {
     if file_type(&node)? != FileType::RegularFile || is_on(&node, PROCFS) || is_on(&node, SYSFS) {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // Without O_NONBLOCK, a lease that the container holds would block the shim.
+    // Without O_NONBLOCK, a file lease held by the container would block the shim.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(format!("/proc/self/fd/{}", node.as_raw_fd()), flags, Mode::empty())?);
     let mut bytes = Vec::new();

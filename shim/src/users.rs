@@ -1,5 +1,5 @@
-//! A container whose users are not the host's: idmapped mounts (mount_setattr(2)), and a stage where its first process,
-//! which is nobody to the host, finds what it needs.
+//! Support for containers in a user namespace: idmapped mounts (mount_setattr(2)), and a staging directory. The init
+//! process is unprivileged on the host, so the files that it needs are mounted in the staging directory.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -13,16 +13,13 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::error::{Result, ShimError};
 
-/// Attributes that leave a mount as it is.
+/// Mount attributes that change nothing.
 pub const UNCHANGED: libc::mount_attr = libc::mount_attr { attr_set: 0, attr_clr: 0, propagation: 0, userns_fd: 0 };
 
-/// Sets attributes of a mount, with `AT_RECURSIVE` in `flags` those of all below it too. (mount_setattr(2))
-///
-/// # Errors
-/// What the kernel refuses.
+/// Sets the attributes of a mount, recursively if `flags` contains `AT_RECURSIVE` (mount_setattr(2)).
 pub fn set_attributes(tree: &OwnedFd, flags: i32, attr: libc::mount_attr) -> std::io::Result<()> {
     const NOWHERE: &CStr = c"";
-    // SAFETY: the path is terminated and `attr` is as long as is said; both outlive the call.
+    // SAFETY: the path is NUL-terminated and `attr` has the size that is passed. Both outlive the call.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,
@@ -36,10 +33,7 @@ pub fn set_attributes(tree: &OwnedFd, flags: i32, attr: libc::mount_attr) -> std
     if result < 0 { Err(std::io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Puts a tree that is mounted nowhere at `target`, which is made if it isn't there.
-///
-/// # Errors
-/// What the kernel refuses.
+/// Attaches the detached mount `tree` at `target`, creating the mount point if necessary.
 fn attach(tree: &OwnedFd, target: &Path) -> Result<()> {
     let status = rustix::fs::fstat(tree).map_err(ShimError::io("inspect", target))?;
     let made = match FileType::from_raw_mode(status.st_mode) {
@@ -52,7 +46,7 @@ fn attach(tree: &OwnedFd, target: &Path) -> Result<()> {
     move_mount(tree, "", rustix::fs::CWD, target, into).map_err(ShimError::io("mount", target))
 }
 
-/// An open user namespace and its ids.
+/// An open user namespace and its ID map.
 pub struct Namespace<'a> {
     fd: File,
     map: &'a IdMap,
@@ -60,24 +54,24 @@ pub struct Namespace<'a> {
 }
 
 impl<'a> Namespace<'a> {
-    /// Opens the namespace.
+    /// Opens the user namespace in `users`.
     ///
     /// # Errors
-    /// If it is gone, or has no root.
+    /// Fails if the namespace no longer exists.
     pub fn open(users: &'a Users) -> Result<Self> {
         let fd = File::open(&users.namespace).map_err(ShimError::io("open", &users.namespace))?;
         Ok(Self { fd, map: &users.map, stage: &users.stage })
     }
 
-    /// Where the container's first process finds what it needs.
+    /// Returns the staging directory, which holds the mounts that the init process needs.
     pub fn stage(&self) -> &Path {
         self.stage
     }
 
-    /// A mount of directory or file `path` that shows the ids of the namespace; it is mounted nowhere.
+    /// Creates a detached idmapped mount of the file or directory `path` for this namespace.
     ///
     /// # Errors
-    /// If the file system cannot do that: EINVAL.
+    /// Fails with `EINVAL` if the file system does not support idmapped mounts.
     pub fn idmapped(&self, path: &Path) -> Result<OwnedFd> {
         let tree = open_tree(rustix::fs::CWD, path, CLONE).map_err(ShimError::io("open", path))?;
         self.map_tree(&tree).map_err(|source| ShimError::IdMapped { path: path.to_owned(), source })?;
@@ -93,13 +87,14 @@ impl<'a> Namespace<'a> {
         )
     }
 
-    /// Does `work` with the files' owner being the container's root, as whom alone files can be made in idmapped mounts.
+    /// Runs `work` with the file system UID and GID of the container's root. The shim cannot create files in idmapped
+    /// mounts with its host IDs.
     ///
     /// # Errors
-    /// Those of `work`, or if the namespace has no root.
+    /// Returns the error from `work`, or fails if the namespace does not map root.
     pub fn as_root<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let (uid, gid) = self.map.root().ok_or(ShimError::NoRootUser)?;
-        // Taking another file owner takes the capabilities that concern files.
+        // Changing the file system UID drops the file-related capabilities, so save and restore them.
         let before = rustix::thread::capabilities(None).map_err(ShimError::system("read capabilities"))?;
         set_file_owner(uid, gid);
         let done = rustix::thread::set_capabilities(None, before)
@@ -114,17 +109,14 @@ impl<'a> Namespace<'a> {
 const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 fn set_file_owner(uid: u32, gid: u32) {
-    // SAFETY: both only change credentials of this process, which has one thread.
+    // SAFETY: both calls only change the credentials of this single-threaded process.
     unsafe {
         libc::setfsgid(gid);
         libc::setfsuid(uid);
     }
 }
 
-/// Mounts the stage, empty, in the shim's own mount namespace.
-///
-/// # Errors
-/// If the kernel refuses.
+/// Mounts an empty tmpfs on the staging directory in the shim's mount namespace.
 pub fn make_stage(users: &Users) -> Result<()> {
     std::fs::create_dir_all(&users.stage).map_err(ShimError::io("make", &users.stage))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
@@ -132,10 +124,10 @@ pub fn make_stage(users: &Users) -> Result<()> {
         .map_err(ShimError::io("mount a tmpfs on", &users.stage))
 }
 
-/// Puts everything on the stage that the configuration names there.
+/// Mounts every staged bind of `users` in the staging directory.
 ///
 /// # Errors
-/// Naming what is missing.
+/// Returns an error that names the path that could not be mounted.
 pub fn fill_stage(users: &Users, namespace: &Namespace<'_>) -> Result<()> {
     users.binds.iter().try_for_each(|bind| stage(bind, namespace))
 }
@@ -153,7 +145,7 @@ fn stage(bind: &StagedBind, namespace: &Namespace<'_>) -> Result<()> {
     let tree = match bind.idmapped.then(|| namespace.idmapped(&bind.source)) {
         Some(Ok(tree)) => tree,
         None => plain(bind)?,
-        // Its file system has no idmapped mounts (mount_setattr(2)).
+        // The volume's file system does not support idmapped mounts (mount_setattr(2)).
         Some(Err(ShimError::IdMapped { source, .. })) if bind.volume && source.raw_os_error() == Some(libc::EINVAL) => {
             given_away(bind, namespace)?
         }
@@ -162,28 +154,28 @@ fn stage(bind: &StagedBind, namespace: &Namespace<'_>) -> Result<()> {
     attach(&tree, &bind.target)
 }
 
-/// As the host has it.
+/// Clones the mount tree at the bind's source without an ID mapping.
 fn plain(bind: &StagedBind) -> Result<OwnedFd> {
     let flags = CLONE | OpenTreeFlags::AT_RECURSIVE;
     open_tree(rustix::fs::CWD, &bind.source, flags).map_err(ShimError::io("open", &bind.source))
 }
 
-/// A volume whose directory the container's root gets, as in Docker.
+/// Clones a volume without an ID mapping. If the host's root owns its directory, the container's root becomes the
+/// owner, as in Docker.
 fn given_away(bind: &StagedBind, namespace: &Namespace<'_>) -> Result<OwnedFd> {
     let tree = plain(bind)?;
     let status = rustix::fs::fstat(&tree).map_err(ShimError::io("inspect", &bind.source))?;
     if let Some((uid, gid)) = namespace.map.root().filter(|_| (status.st_uid, status.st_gid) == (0, 0)) {
         let (uid, gid) = (rustix::fs::Uid::from_raw(uid), rustix::fs::Gid::from_raw(gid));
-        // A server that squashes root has its own mind about owners; it gives access, or the container says what it lacks.
+        // A file server with root squashing may reject the chown. Either it grants access anyway, or the container
+        // reports the permission error.
         let _ = rustix::fs::chownat(&tree, "", Some(uid), Some(gid), rustix::fs::AtFlags::EMPTY_PATH);
     }
     Ok(tree)
 }
 
-/// Gives pipes to the user who will read and write them: it may open them anew by `/dev/stdout`.
-///
-/// # Errors
-/// If the kernel refuses.
+/// Changes the owner of the pipes in `streams` to `uid`, so that the process can reopen them through paths such as
+/// `/dev/stdout`.
 pub fn give_pipes(streams: [&OwnedFd; 3], uid: u32) -> Result<()> {
     for stream in streams {
         let fault = ShimError::system("give a pipe to the container's user");

@@ -1,4 +1,5 @@
-//! `orca env`, hidden: runs a command with variables whose values are in files, so that no configuration on a disk has them.
+//! The hidden `orca env` command. Runs a command with environment variables that are read from files, so that their
+//! values never appear in a configuration on disk.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -6,7 +7,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
-/// Runs what `args` say: `NAME=FILE`, any number of them, `--`, and the command. Every byte of a file counts.
+/// Executes a command given as `[NAME=FILE]... -- COMMAND [ARG]...`. Each variable is set to the exact contents of its
+/// file, without trimming.
 pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut variables = Vec::new();
     for word in args.by_ref().take_while(|word| word != "--") {

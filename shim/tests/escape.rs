@@ -1,4 +1,4 @@
-//! Container escapes that need control over the bundle or over timing. The rest are in the end-to-end security tests.
+//! Container escapes that need control over the bundle or over timing. The end-to-end security tests cover the rest.
 #![allow(clippy::unwrap_used)]
 
 mod support;
@@ -17,7 +17,7 @@ fn failure(sandbox: &mut Sandbox) -> String {
     }
 }
 
-/// A container with the volume `outer` at /data and the volume `inner` at /data/a/b.
+/// Returns a container with the volume `outer` at `/data` and the volume `inner` at `/data/a/b`.
 fn with_nested_volumes(script: &str) -> Sandbox {
     let mut sandbox = Sandbox::new(&["sh", "-c", script]);
     for (name, target) in [("outer", "/data"), ("inner", "/data/a/b")] {
@@ -30,7 +30,7 @@ fn with_nested_volumes(script: &str) -> Sandbox {
     sandbox
 }
 
-/// CVE-2021-30465, CVE-2024-45310. The hook plays another container that wins the race after the shim's validation.
+/// CVE-2021-30465, CVE-2024-45310. The hook simulates another container that wins the race after the shim's validation.
 #[test]
 fn symlink_swapped_into_a_volume_cannot_redirect_a_nested_mount() {
     let mut control = with_nested_volumes("cat name; ls -a /dev | grep orca; true");
@@ -46,7 +46,7 @@ fn symlink_swapped_into_a_volume_cannot_redirect_a_nested_mount() {
     assert!(!sandbox.path().join("upper/tmp/b").exists());
 }
 
-/// CVE-2025-54867, CVE-2026-41579, for a writable layer that the init layer cannot cover.
+/// CVE-2025-54867, CVE-2026-41579, with the symlink in the writable layer, where the init layer cannot hide it.
 #[test]
 fn kernel_directories_must_be_directories() {
     for name in ["dev", "proc", "sys"] {
@@ -82,7 +82,7 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
     assert!(status.contains("Uid:\t33\t33\t33\t33") && status.contains("CapEff:\t00000000a80425fb"), "{status}");
 }
 
-/// CVE-2016-9962: the container cannot look into a process of the runtime that has joined its PID namespace.
+/// CVE-2016-9962: the container cannot inspect a runtime process that has joined its PID namespace.
 #[test]
 fn process_entering_a_pid_namespace_cannot_be_inspected() {
     let mut first = Sandbox::new(&["sleep", "1000"]);

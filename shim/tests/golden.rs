@@ -1,5 +1,5 @@
-//! The files and messages of every release, read back: a daemon must understand the shims of the release before.
-//! `UPDATE_GOLDEN=1` writes files that are missing; an existing one is never changed.
+//! Golden tests for the shim's files and messages, because a daemon must understand shims from the previous release.
+//! `UPDATE_GOLDEN=1` writes missing files but never changes existing ones.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;

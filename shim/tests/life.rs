@@ -1,4 +1,4 @@
-//! From start to exit record: exit codes, failures, signals, limits, and what is left behind.
+//! The container lifecycle from start to exit record: exit codes, failures, signals, limits and cleanup.
 #![allow(clippy::unwrap_used)]
 
 mod support;
@@ -189,7 +189,7 @@ fn limits_are_in_force_and_privileges_are_not() {
 
 #[test]
 fn a_broken_pipe_ends_a_writer_silently() {
-    // With SIGPIPE ignored, as Rust leaves it, `yes` would complain instead.
+    // If SIGPIPE were still ignored, which is Rust's default, `yes` would print an error instead.
     let mut sandbox = Sandbox::new(&["sh", "-c", "yes | head -n 1"]);
     assert_eq!(sandbox.run().exit_code, 0);
     assert_eq!(sandbox.log(), vec![("stdout".to_owned(), "y\n".to_owned())]);
@@ -199,7 +199,7 @@ fn a_broken_pipe_ends_a_writer_silently() {
 fn the_shim_is_one_small_thread_that_outlives_its_parent() {
     let sandbox = Sandbox::new(&["sh", "-c", "sleep 2; echo survived; exit 5"]);
     sandbox.write();
-    // A daemon that starts the shim and is killed.
+    // Simulates a daemon that starts the shim and is then killed.
     let mut daemon = std::process::Command::new("/bin/sh")
         .args(["-c", "\"$0\" shim --bundle \"$1\" > \"$1/report\"; sleep 100"])
         .arg(env!("CARGO_BIN_EXE_orca-shim"))
@@ -221,7 +221,7 @@ fn the_shim_is_one_small_thread_that_outlives_its_parent() {
         .path();
     let status = fs::read_to_string(shim.join("status")).unwrap();
     assert!(status.lines().any(|line| line == "Threads:\t1"), "{status}");
-    // SAFETY: kill(2) on the process group of our own child.
+    // SAFETY: kill(2) takes plain integers. It targets the process group of this test's child.
     unsafe { libc::kill(-i32::try_from(daemon.id()).unwrap(), libc::SIGKILL) };
     daemon.wait().unwrap();
     until("the record comes", || sandbox.path().join(EXIT_FILE).exists());
@@ -230,7 +230,7 @@ fn the_shim_is_one_small_thread_that_outlives_its_parent() {
     until("the shim ends", || !sandbox.path().join(SOCKET_FILE).exists());
 }
 
-/// So long from now on the clock of leases.
+/// Returns the current boot time plus `after`. Leases use the boot-time clock.
 fn boottime(after: Duration) -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     Duration::new(now.tv_sec.cast_unsigned(), u32::try_from(now.tv_nsec).unwrap()) + after
@@ -247,14 +247,14 @@ fn a_container_does_not_outlive_its_nodes_lease() {
     sandbox.spec.lease = Some(Lease { file: file.clone(), grace });
     renew(boottime(Duration::from_millis(200)));
     sandbox.started();
-    // Renewed in time, it runs on; nobody but the shim is there to end it.
+    // A timely renewal keeps the container running. With no agent in this test, only the shim can kill it.
     let until = boottime(Duration::from_secs(2));
     renew(until);
     assert_eq!(sandbox.wait(), 0);
     let end = boottime(Duration::ZERO);
     assert_eq!((sandbox.record().exit_code, sandbox.output().as_str()), (137, "began\n"));
     assert!(end >= until + grace, "it ended {:?} too early", until + grace - end);
-    // Without one, nothing of it begins.
+    // Without a lease, the container does not start.
     fs::remove_file(&file).unwrap();
     sandbox.spec.start_immediately = false;
     sandbox.launch();

@@ -1,4 +1,4 @@
-//! The socket: exec in all its forms, pause, kill, and what malformed clients get.
+//! Requests on the control socket: exec, pause, kill, and handling of malformed clients.
 #![allow(clippy::unwrap_used)]
 
 mod support;

@@ -111,7 +111,7 @@ fn a_client_that_must_get_everything_is_waited_for() {
     let mut client = sandbox.connect();
     let attach = Request::Attach { stdin: false, stdout: true, stderr: true, lossless: true };
     assert_eq!(client.ask(&attach), Reply::Attached);
-    // Long enough for the container to have written all, had it not been held.
+    // Long enough for the container to write everything if there were no backpressure.
     std::thread::sleep(Duration::from_millis(1500));
     let (out, _, last) = client.follow();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 4, .. })), "{last:?}");
@@ -146,7 +146,7 @@ fn a_terminal_is_given_sized_and_resized() {
 
 #[test]
 fn output_held_open_by_a_grandchild_does_not_delay_the_end() {
-    // Without a PID namespace the grandchild would live on; it is killed with the container.
+    // Without a PID namespace the grandchild would survive, so the shim must kill it with the container.
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 100 & echo done"]);
     let namespaces = sandbox.config["linux"]["namespaces"].as_array_mut().unwrap();
     namespaces.retain(|namespace| namespace["type"] != "pid");
@@ -161,14 +161,14 @@ fn output_held_open_by_a_grandchild_does_not_delay_the_end() {
 fn an_idle_shim_is_small() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 100000; sleep 100"]);
     sandbox.started();
-    // Not line by line: the last one may be half written.
+    // Search the raw text instead of parsing lines, because the last line may be partially written.
     until("the output is logged", || fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#));
     std::thread::sleep(Duration::from_secs(1));
     let rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", sandbox.shim_pid())).unwrap();
     let private = |name: &str| -> u64 {
         rollup.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
     };
-    // Pages of the executable are shared by all shims; what each has of its own is what counts.
+    // All shims share the executable's pages, so only private memory counts.
     let own = private("Private_Dirty:");
     assert!(own <= 1024, "{own} KiB of its own: {rollup}");
 }

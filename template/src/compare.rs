@@ -1,10 +1,10 @@
-//! `eq ne lt le gt ge`.
+//! The comparison functions `eq`, `ne`, `lt`, `le`, `gt` and `ge`.
 
 use std::cmp::Ordering;
 
 use super::value::{Shape, Value};
 
-/// Calls a comparison.
+/// Calls the comparison function `name`.
 pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
     let (first, rest) = args.split_first().ok_or_else(|| missing(name, args))?;
     if name == "eq" {

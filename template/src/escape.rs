@@ -1,6 +1,6 @@
-//! `html js urlquery`.
+//! The escaping functions `html`, `js` and `urlquery`.
 
-/// As Go's `template.HTMLEscapeString`.
+/// Escapes `text` like Go's `template.HTMLEscapeString`.
 pub fn html(text: &str) -> String {
     let escape = |c| match c {
         '\0' => "\u{fffd}".to_owned(),
@@ -14,7 +14,7 @@ pub fn html(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// As Go's `template.JSEscapeString`.
+/// Escapes `text` like Go's `template.JSEscapeString`.
 pub fn js(text: &str) -> String {
     let escape = |c: char| match c {
         '\\' => "\\\\".to_owned(),
@@ -27,7 +27,7 @@ pub fn js(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// As Go's `url.QueryEscape`.
+/// Escapes `text` like Go's `url.QueryEscape`.
 pub fn urlquery(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),

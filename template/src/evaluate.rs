@@ -1,4 +1,4 @@
-//! Walking the tree.
+//! Executes a parsed template.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +9,28 @@ use super::quote::quote;
 use super::value::{Record, Shape, Value};
 use super::{DEPTH_MAX, Error, Lookup, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
 
-/// What is said of a field that a struct does not have.
+/// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missing {
-    /// As `docker inspect`: `map has no entry for key "X"`.
+    /// Like `docker inspect`: `map has no entry for key "X"`.
     Key,
-    /// As Docker's listings: `can't evaluate field X in type *formatter.ContainerContext`.
+    /// Like Docker's list commands: `can't evaluate field X in type *formatter.ContainerContext`.
     Field(&'static str),
 }
 
-/// What Docker's functions do.
+/// Selects how Docker's template functions behave.
 #[derive(Clone, Copy)]
 pub enum Functions<'a> {
-    /// What they say.
+    /// The functions behave normally.
     Values,
-    /// What they say; and functions that are not Docker's find what this does.
+    /// The functions behave normally, and custom functions are passed to this callback.
     Lookup(Lookup<'a>),
-    /// Nothing: the header of a table is made with the template of its rows.
+    /// The functions return their first argument unchanged, so that the row template of a table can also render its
+    /// header.
     Headers,
 }
 
-/// Carries out the template without a name.
+/// Executes the top-level template, which has the empty name.
 pub fn execute<'a>(
     text: &'a str,
     blocks: &'a BTreeMap<String, Vec<Node>>,
@@ -54,7 +55,7 @@ pub fn execute<'a>(
     Ok(walk.out)
 }
 
-/// How a list ended.
+/// The control flow after executing a list of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Next,
@@ -67,14 +68,14 @@ struct Walk<'a> {
     blocks: &'a BTreeMap<String, Vec<Node>>,
     missing: Missing,
     functions: Functions<'a>,
-    /// Of the template that is carried out.
+    /// Name of the template being executed.
     name: &'a str,
     variables: Vec<(String, Value)>,
     out: String,
-    /// Lists within lists, those of templates that are called among them.
+    /// Nesting depth of node lists, including those of called templates.
     depth: usize,
     steps: usize,
-    /// Bytes of the values that functions have made.
+    /// Total size in bytes of the values that functions have returned.
     made: usize,
 }
 
@@ -86,7 +87,7 @@ impl<'a> Walk<'a> {
         Err(Error(format!(":{}:{column}: executing {name} at <{what}>: {reason}", line(self.text, at))))
     }
 
-    /// Complains of work without end, and of values that take so many bytes.
+    /// Fails if the step limit or output limit is exceeded, or if `bytes` exceeds the limit for values.
     fn bound(&self, bytes: usize) -> Result<(), Error> {
         if self.steps > STEPS_MAX || self.out.len() > OUTPUT_MAX || bytes > VALUES_MAX {
             return Err(Error(format!("{}: exceeded maximum work", quote(self.name))));
@@ -170,7 +171,7 @@ impl<'a> Walk<'a> {
         Ok(Flow::Next)
     }
 
-    /// Ranges over the numbers below `count`.
+    /// Executes `range` over the integers from 0 up to, but not including, `count`.
     fn count(&mut self, branch: &'a Branch, count: i64, dot: &Value, scope: usize) -> Result<Flow, Error> {
         if count <= 0 {
             let flow = self.list(&branch.otherwise, dot);
@@ -186,7 +187,7 @@ impl<'a> Walk<'a> {
         Ok(Flow::Next)
     }
 
-    /// One element of a range.
+    /// Executes one iteration of a `range`.
     fn turn(&mut self, branch: &'a Branch, scope: usize, key: Value, item: Value) -> Result<Flow, Error> {
         self.steps += 1;
         self.bound(0)?;
@@ -237,14 +238,14 @@ impl<'a> Walk<'a> {
             value = Some(self.command(command, dot, value)?);
         }
         let value = value.unwrap_or(Value::None);
-        // A range declares its variables itself, for each element.
+        // A `range` binds its variables separately in each iteration.
         if let [name] = pipe.variables.as_slice() {
             self.bind(name, value.clone(), pipe.assigns);
         }
         Ok(value)
     }
 
-    /// `last` is the value of the command before.
+    /// Evaluates one command of a pipeline. `last` is the result of the previous command.
     fn command(&mut self, command: &Command, dot: &Value, last: Option<Value>) -> Result<Value, Error> {
         let Some((first, args)) = command.args.split_first() else { return Ok(Value::None) };
         match &first.kind {
@@ -281,7 +282,7 @@ impl<'a> Walk<'a> {
         found.map_or(Value::None, |(_, value)| value.clone())
     }
 
-    /// An argument, or the only word of a command.
+    /// Evaluates an argument, or the only operand of a command.
     fn operand(&mut self, operand: &Operand, dot: &Value) -> Result<Value, Error> {
         match &operand.kind {
             OperandKind::Dot => Ok(dot.clone()),
@@ -342,7 +343,8 @@ impl<'a> Walk<'a> {
         Ok(value)
     }
 
-    /// Whether an argument is what the function wants. Where functions do nothing, they want nothing.
+    /// Checks the type of a function argument. In header mode the functions do nothing, so most type checks are
+    /// skipped.
     fn check(
         &self,
         name: &str,
@@ -357,7 +359,8 @@ impl<'a> Walk<'a> {
         Parameter::of(name, index).check(value, constant).or_else(|reason| self.error(at.at, &at.to_string(), &reason))
     }
 
-    /// The first argument that decides; those behind it are not looked at.
+    /// Evaluates `and` or `or` with short-circuiting: returns the first argument whose truth value equals `decides`, or
+    /// else the last argument.
     fn and_or(&mut self, decides: bool, args: &[Operand], dot: &Value, last: Option<Value>) -> Result<Value, Error> {
         let mut value = Value::None;
         for arg in args {
@@ -432,7 +435,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The field of a name. Docker's templates know Go's names of fields (`.ID`) as well as those of its JSON (`Id`), which differ in case.
+/// Returns the struct field `name`. Falls back to a case-insensitive match, because Docker's templates accept both Go
+/// field names (`.ID`) and JSON names (`Id`).
 fn take(record: Record, name: &str) -> Option<Value> {
     let mut fields = record.fields;
     let exact = fields.iter().position(|(own, _)| own == name);
@@ -440,7 +444,7 @@ fn take(record: Record, name: &str) -> Option<Value> {
     Some(fields.swap_remove(at).1)
 }
 
-/// The header of a field that has none of its own: `CreatedAt` is `CREATED AT`.
+/// Derives the default column header for a field: `CreatedAt` becomes `CREATED AT`.
 fn header_of(field: &str) -> String {
     let mut header = String::new();
     let mut before = ' ';
@@ -454,7 +458,7 @@ fn header_of(field: &str) -> String {
     header
 }
 
-/// The header of a label: `com.example.my-team` is `MY TEAM`.
+/// Derives the column header for a label: `com.example.my-team` becomes `MY TEAM`.
 fn header_of_label(key: &str) -> String {
     let last = key.rsplit('.').next().unwrap_or(key);
     last.replace(['-', '_'], " ").to_uppercase()

@@ -1,10 +1,10 @@
-//! What can be called: Go's functions and Docker's.
+//! The built-in template functions of Go and Docker.
 
 use super::evaluate::Functions;
 use super::value::{Shape, Value};
 use super::{VALUES_MAX, compare, escape, printf};
 
-/// Each function, the least number of its arguments, and the most.
+/// Each built-in function with its minimum and maximum number of arguments.
 const TABLE: &[(&str, usize, usize)] = &[
     ("and", 1, MANY),
     ("or", 1, MANY),
@@ -37,20 +37,20 @@ const TABLE: &[(&str, usize, usize)] = &[
 
 const MANY: usize = usize::MAX;
 
-/// Most pieces that `split` makes of a text.
+/// Maximum number of substrings that `split` may return.
 const PIECES_MAX: usize = 100_000;
 
-/// Longest that `pad` makes a text on each side.
+/// Maximum number of spaces that `pad` adds on each side.
 const PAD_MAX: i64 = 10_000;
 
-/// Whether there is a function of this name.
+/// Returns whether `name` is a built-in function.
 pub fn exists(name: &str) -> bool {
     TABLE.iter().any(|(own, ..)| *own == name)
 }
 
-/// Complains of a wrong number of arguments.
+/// Checks the number of arguments passed to the function `name`.
 pub fn check_count(name: &str, count: usize) -> Result<(), String> {
-    // One that is not here takes one text.
+    // Custom functions are not in the table and take one string.
     let known = TABLE.iter().find(|(own, ..)| *own == name);
     let (_, least, most) = known.unwrap_or(&("", 1, 1));
     let wanted = if *most == MANY { format!("at least {least}") } else { least.to_string() };
@@ -60,7 +60,7 @@ pub fn check_count(name: &str, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Calls a function; `and` and `or` are the evaluator's, which leaves out what they do not need.
+/// Calls a function. The evaluator handles `and` and `or`, because they short-circuit.
 pub fn call(name: &str, args: &[Value], functions: Functions<'_>) -> Result<Value, String> {
     match name {
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" => compare::call(name, args),
@@ -83,21 +83,18 @@ pub fn call(name: &str, args: &[Value], functions: Functions<'_>) -> Result<Valu
     }
 }
 
-/// What a function wants of an argument.
+/// The type that a function requires for an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parameter {
-    /// Whatever there is.
     Any,
-    /// A text.
     Text,
-    /// A number without a fraction.
     Integer,
-    /// A list of texts.
+    /// A list of strings.
     Texts,
 }
 
 impl Parameter {
-    /// What the argument of this number must be.
+    /// Returns the required type of argument `index` of the function `name`.
     pub fn of(name: &str, index: usize) -> Self {
         match (name, index) {
             ("join", 0) => Self::Texts,
@@ -108,7 +105,8 @@ impl Parameter {
         }
     }
 
-    /// Complains of a value that is not so; of a constant Go says another thing.
+    /// Checks that `value` has this type. Go uses different error messages for constants, so `constant` is the source
+    /// text if the argument is one.
     pub fn check(self, value: &Value, constant: Option<&str>) -> Result<(), String> {
         let fits = match self {
             Self::Any => true,
@@ -131,7 +129,7 @@ impl Parameter {
     }
 }
 
-/// Docker's functions; their arguments have been checked.
+/// Calls one of Docker's functions. The arguments have already been checked.
 fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
     Ok(match (name, args) {
         ("json", [value]) => Value::Text(value.to_json().to_string()),
@@ -173,7 +171,8 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
     })
 }
 
-/// One text stays as it is, everything else is printed.
+/// Converts the arguments of an escaping function to one string. A single string is used unchanged, and anything else
+/// is formatted like `print`.
 fn joined(args: &[Value]) -> String {
     match args {
         [Value::Text(text)] => text.clone(),
@@ -181,7 +180,7 @@ fn joined(args: &[Value]) -> String {
     }
 }
 
-/// Go's `strings.Title`: the first letter of each word.
+/// Capitalizes the first letter of each word, like Go's `strings.Title`.
 fn title(text: &str) -> String {
     let mut out = String::new();
     let mut inside = false;
@@ -224,7 +223,8 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
             Err("reflect: slice index out of range".into())
         }
         Value::Map(map) => match key {
-            // The zero value of maps of texts, which nearly all are; others have nothing there.
+            // A missing key yields the zero value: an empty string for maps of strings, which nearly all are, and no
+            // value for other maps.
             Value::Text(key) => {
                 let texts = map.values().all(|value| matches!(value, Value::Text(_)));
                 let zero = if texts { Value::Text(String::new()) } else { Value::None };
@@ -239,7 +239,7 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
     }
 }
 
-/// An index up to `length`.
+/// Converts `key` to an index from 0 to `length`, inclusive.
 fn position(key: &Value, length: usize) -> Result<usize, String> {
     let Value::Integer(n) = key else {
         return Err(match key {

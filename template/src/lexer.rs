@@ -1,11 +1,11 @@
-//! From text to words.
+//! Splits a template into tokens.
 
 use super::Error;
 
-/// What a word is.
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Outside of actions.
+    /// Literal text outside actions.
     Text,
     /// `{{`
     Open,
@@ -17,17 +17,17 @@ pub enum Kind {
     Dot,
     /// `$name`
     Variable,
-    /// A function, keyword, `true`, `false` or `nil`.
+    /// A function name, a keyword, `true`, `false` or `nil`.
     Word,
-    /// With its quotes.
+    /// A double-quoted string, including the quotes.
     Quoted,
-    /// Between backquotes, with them.
+    /// A raw string, including the backquotes.
     Raw,
     /// `'a'`
     Character,
-    /// As written.
+    /// A number as written in the source.
     Number,
-    /// Blanks within an action, which tell `a .b` from `a.b`.
+    /// Whitespace inside an action, which distinguishes `a .b` from `a.b`.
     Space,
     /// `|`
     Pipe,
@@ -41,18 +41,17 @@ pub enum Kind {
     Assign,
     /// `:=`
     Declare,
-    /// Anything else that can be printed; no template has it.
+    /// Any other printable character. It is never valid in an action.
     Other,
 }
 
-/// A word and where it begins.
+/// A token and its position in the template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What it is.
     pub kind: Kind,
-    /// In bytes from the beginning of the template.
+    /// Byte offset from the start of the template.
     pub at: usize,
-    /// As written; without what trim markers take away.
+    /// The source text, without the whitespace that trim markers remove.
     pub text: String,
 }
 
@@ -60,17 +59,17 @@ const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
 const BLANKS: &[char] = &[' ', '\t', '\r', '\n'];
 
-/// The line of a place, from 1.
+/// Returns the line number of the byte offset `at`, starting at 1.
 pub fn line(text: &str, at: usize) -> usize {
     1 + text.as_bytes().iter().take(at).filter(|byte| **byte == b'\n').count()
 }
 
-/// An error of syntax at a place.
+/// Creates a syntax error at the byte offset `at`.
 pub fn error_at(text: &str, at: usize, reason: &str) -> Error {
     Error(format!(":{}: {reason}", line(text, at)))
 }
 
-/// Cuts a template into words.
+/// Splits a template into tokens.
 pub fn tokens(text: &str) -> Result<Vec<Token>, Error> {
     let mut lexer = Lexer { text, at: 0, tokens: Vec::new(), parentheses: 0 };
     lexer.run()?;
@@ -124,7 +123,7 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// One action; whether the text behind it is trimmed.
+    /// Lexes one action. Returns whether it ends with a trim marker, which trims the text after it.
     fn action(&mut self, open: usize) -> Result<bool, Error> {
         let inside = &self.rest()[open..];
         let comment = inside.trim_start_matches(BLANKS);
@@ -173,7 +172,7 @@ impl<'a> Lexer<'a> {
         match first {
             ' ' | '\t' | '\r' | '\n' => {
                 let length = rest.len() - rest.trim_start_matches(BLANKS).len();
-                // Blanks before `-}}` belong to it.
+                // The last whitespace character before `-}}` is part of the trim marker.
                 let length = if closing_trim(&rest[length - 1..]).is_some() { length - 1 } else { length };
                 self.push(Kind::Space, length);
             }
@@ -252,12 +251,12 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// `{{- ` before an action takes the blanks before it away.
+/// Returns whether the text starts with the trim marker `{{- `, which removes the whitespace before the action.
 fn has_left_trim(behind: &str) -> bool {
     behind.strip_prefix("{{-").is_some_and(|rest| rest.starts_with(BLANKS))
 }
 
-/// How many bytes are before the `}}` of ` -}}`.
+/// If `rest` starts with the trim marker ` -}}`, returns the number of bytes before the `}}`.
 fn closing_trim(rest: &str) -> Option<usize> {
     let first = rest.chars().next().filter(|c| BLANKS.contains(c))?;
     rest[first.len_utf8()..].starts_with("-}}").then_some(first.len_utf8() + 1)
@@ -271,7 +270,7 @@ fn ends_name(c: char) -> bool {
     BLANKS.contains(&c) || matches!(c, '.' | ',' | '|' | ':' | ')' | '(' | '=')
 }
 
-/// Go's `%#U`: `U+0025 '%'`.
+/// Formats a character like Go's `%#U`: `U+0025 '%'`.
 fn unicode(c: char) -> String {
     format!("U+{:04X} '{c}'", c as u32)
 }

@@ -1,13 +1,14 @@
-//! Templates of `--format`, and of secrets and configs: Go's `text/template` with Docker's functions, over values that know Go's structs from its maps.
+//! Go's `text/template` with Docker's functions, used for `--format` and for templated secrets and configs. Values
+//! distinguish Go structs from Go maps.
 //!
-//! - [`lexer`] cuts the text into words, [`parser`] makes a tree of [`node`]s
-//! - [`evaluate`] walks the tree; [`functions`], [`compare`], [`printf`] and [`escape`] are what can be called
-//! - [`value`] is what is walked, and Go's way to print it
+//! - [`lexer`] splits the text into tokens, and [`parser`] builds a tree of [`node`]s
+//! - [`evaluate`] executes the tree; [`functions`], [`compare`], [`printf`] and [`escape`] implement the built-in
+//!   functions
+//! - [`value`] defines the data that templates operate on, and prints it as Go does
 //!
-//! Texts of errors are Go's, for scripts that look for them. Pure: text and values in, text out.
+//! Error messages match Go's, because scripts search for them. Pure: text and values in, text out.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-#![warn(missing_docs)]
 
 mod compare;
 mod escape;
@@ -22,7 +23,7 @@ mod quote;
 mod tests;
 mod value;
 
-/// What a function of one text finds: its name, and the text.
+/// A callback that implements custom template functions. Receives the function name and its single string argument.
 pub type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 
 pub use evaluate::{Functions, Missing};
@@ -30,52 +31,53 @@ pub use value::Value;
 
 use std::collections::BTreeMap;
 
-/// Deepest nesting of parentheses and blocks, and of templates that call templates.
+/// Maximum nesting depth of parentheses, blocks and template calls.
 const DEPTH_MAX: usize = 100;
 
-/// Most nodes that are carried out, so that templates which call each other come to an end.
+/// Maximum number of nodes executed, so that loops and recursive templates terminate.
 const STEPS_MAX: usize = 1_000_000;
 
-/// Most bytes that one template makes.
+/// Maximum output size of one template, in bytes.
 const OUTPUT_MAX: usize = 64 << 20;
 
-/// Most bytes of the values that a function is given, and of those that the functions of one template make.
+/// Maximum size in bytes of the arguments of one function call, and of all function results in one execution.
 const VALUES_MAX: usize = 16 << 20;
 
-/// Why a template cannot be read or carried out, in Go's words.
+/// An error in parsing or executing a template, with the same message as in Go.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template: {0}")]
 pub struct Error(String);
 
-/// A template that has been read.
+/// A parsed template.
 #[derive(Debug, Clone)]
 pub struct Template {
     text: String,
-    /// By name; the whole text is the one without a name.
+    /// The defined templates by name. The top-level template has the empty name.
     blocks: BTreeMap<String, Vec<node::Node>>,
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// Of syntax, and of functions and variables that there are not.
+    /// Fails on a syntax error, or on an undefined function or variable.
     pub fn parse(text: &str) -> Result<Self, Error> {
         Ok(Self { text: text.to_owned(), blocks: parser::parse(text, &[])? })
     }
 
-    /// Reads a template that may call further functions, each with one text: [`Functions::Lookup`] tells what they find.
+    /// Parses a template that may also call the custom functions named in `lookups`. Each takes one string and is
+    /// implemented by [`Functions::Lookup`].
     ///
     /// # Errors
-    /// As [`parse`](Self::parse).
+    /// Same as [`parse`](Self::parse).
     pub fn parse_with(text: &str, lookups: &[&str]) -> Result<Self, Error> {
         Ok(Self { text: text.to_owned(), blocks: parser::parse(text, lookups)? })
     }
 
-    /// Carries it out on a value.
+    /// Executes the template with `data` and returns the output.
     ///
     /// # Errors
-    /// Of fields that there are not, and of functions.
+    /// Fails if a field does not exist, a function fails, or a resource limit is exceeded.
     pub fn execute(&self, data: &Value, missing: Missing, functions: Functions<'_>) -> Result<String, Error> {
         evaluate::execute(&self.text, &self.blocks, data, missing, functions)
     }

@@ -1,94 +1,92 @@
-//! The tree, and its text as Go writes it in errors.
+//! The syntax tree of a template. Nodes are displayed as in Go's error messages.
 
 use std::fmt;
 
 use super::quote::quote;
 use super::value::Value;
 
-/// A piece of a template.
+/// A node of the syntax tree.
 #[derive(Debug, Clone)]
 pub enum Node {
-    /// As it stands.
+    /// Literal text.
     Text(String),
-    /// Prints a pipeline, unless it declares a variable.
+    /// Prints the value of a pipeline, unless the pipeline declares or assigns a variable.
     Action(Pipe),
-    /// One way or the other.
+    /// `{{if}}`, with an optional `{{else}}`.
     If(Branch),
-    /// As `if`, with the value as the dot.
+    /// `{{with}}`: like `if`, but sets dot to the value.
     With(Branch),
-    /// For each element.
+    /// `{{range}}`: executes its body for each element.
     Range(Branch),
-    /// Carries out another template.
+    /// `{{template}}`: executes another template.
     Template {
-        /// Where.
+        /// Byte offset in the template.
         at: usize,
-        /// Its name.
+        /// Name of the called template.
         name: String,
-        /// Its dot.
+        /// The value of dot in the called template.
         pipe: Option<Pipe>,
     },
-    /// Ends the innermost range.
+    /// Exits the innermost `range`.
     Break,
-    /// Goes on with its next element.
+    /// Skips to the next iteration of the innermost `range`.
     Continue,
 }
 
-/// A pipeline and what depends on it.
+/// The pipeline and bodies of an `if`, `with` or `range`.
 #[derive(Debug, Clone)]
 pub struct Branch {
-    /// What decides.
+    /// The condition, or the value to iterate over.
     pub pipe: Pipe,
-    /// For a true value, or each element.
+    /// Executed if the value is true, or once for each element.
     pub list: Vec<Node>,
-    /// Otherwise.
+    /// The `else` body.
     pub otherwise: Vec<Node>,
 }
 
-/// `$x := a | b`.
+/// A pipeline, such as `$x := a | b`.
 #[derive(Debug, Clone)]
 pub struct Pipe {
-    /// Where.
+    /// Byte offset in the template.
     pub at: usize,
-    /// Variables, with their dollar.
+    /// Names of the declared or assigned variables, including the `$`.
     pub variables: Vec<String>,
-    /// Whether they are set rather than declared.
+    /// Whether the variables are assigned (`=`) rather than declared (`:=`).
     pub assigns: bool,
-    /// Each gets the value of the one before as its last argument.
+    /// Each command receives the result of the previous one as its last argument.
     pub commands: Vec<Command>,
 }
 
-/// `printf "%d" .Size`: at least one operand.
+/// One command of a pipeline, such as `printf "%d" .Size`. Has at least one operand.
 #[derive(Debug, Clone)]
 pub struct Command {
-    /// Where.
+    /// Byte offset in the template.
     pub at: usize,
-    /// A function and its arguments, or one value.
+    /// A function and its arguments, or a single value.
     pub args: Vec<Operand>,
 }
 
-/// A value of a command.
+/// An operand of a command.
 #[derive(Debug, Clone)]
 pub struct Operand {
-    /// Where.
+    /// Byte offset in the template.
     pub at: usize,
-    /// Which.
     pub kind: OperandKind,
 }
 
-/// What a value of a command is.
 #[derive(Debug, Clone)]
 pub enum OperandKind {
     /// `.`
     Dot,
     /// `nil`
     Nil,
-    /// A constant, and its text.
+    /// A constant and its source text.
     Constant(Value, String),
     /// `.A.B`
     Field(Vec<String>),
-    /// `$x.A`: the variable first.
+    /// `$x.A`: the variable name, followed by field names.
     Variable(Vec<String>),
-    /// A function.
+    /// A function name.
     Function(String),
     /// `(pipeline).A`
     Chain(Box<Operand>, Vec<String>),
@@ -141,7 +139,7 @@ impl fmt::Display for Pipe {
 }
 
 impl Node {
-    /// The text of a call of another template.
+    /// Formats a `{{template}}` call for error messages.
     pub fn call(name: &str, pipe: Option<&Pipe>) -> String {
         let pipe = pipe.map(|pipe| format!(" {pipe}")).unwrap_or_default();
         format!("{{{{template {}{pipe}}}}}", quote(name))

@@ -1,4 +1,4 @@
-//! From words to trees.
+//! Parses tokens into syntax trees.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::quote::{quote, unquote};
 use super::value::Value;
 use super::{DEPTH_MAX, Error, functions};
 
-/// Reads a template and those that it defines, by name.
+/// Parses a template. Returns it and the templates that it defines, keyed by name.
 pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>, Error> {
     let mut parser = Parser {
         text,
@@ -29,7 +29,7 @@ pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>
     Ok(blocks)
 }
 
-/// What a list of nodes ends with.
+/// The action that terminates a list of nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum End {
     End,
@@ -47,7 +47,7 @@ impl End {
 
 struct Parser<'a> {
     text: &'a str,
-    /// Functions that there are besides.
+    /// Names of the custom functions allowed in addition to the built-in ones.
     lookups: &'a [&'a str],
     tokens: Vec<Token>,
     next: usize,
@@ -116,7 +116,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Nodes up to an `end` or `else`, whose word is consumed but not what follows it.
+    /// Parses nodes up to an `end` or `else`. Consumes the keyword, but not the rest of its action.
     fn list(&mut self) -> Result<(Vec<Node>, Option<End>), Error> {
         self.enter()?;
         let mut nodes = Vec::new();
@@ -168,7 +168,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `if`, `with` and `range`, behind their word.
+    /// Parses the rest of an `if`, `with` or `range` after its keyword.
     fn branch(&mut self, word: &'static str) -> Result<Branch, Error> {
         let scope = self.variables.len();
         let pipe = self.pipe(word, Kind::Close)?;
@@ -185,7 +185,7 @@ impl Parser<'_> {
         Ok(Branch { pipe, list, otherwise })
     }
 
-    /// What follows `else`: another `if` or `with` of the same end, or a list.
+    /// Parses what follows `else`: either a chained `if` or `with` that shares the same `end`, or a list of nodes.
     fn otherwise(&mut self, word: &'static str) -> Result<Vec<Node>, Error> {
         self.skip_space();
         if word != "range" && self.is_word(word) {
@@ -242,7 +242,7 @@ impl Parser<'_> {
         self.body(&name)
     }
 
-    /// The nodes of a template of its own, which knows no variable of those around it.
+    /// Parses the body of a `define` or `block`, which cannot access the variables of the enclosing template.
     fn body(&mut self, name: &str) -> Result<(), Error> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".into()]);
         let ranges = std::mem::take(&mut self.ranges);
@@ -293,7 +293,7 @@ impl Parser<'_> {
         Ok(pipe)
     }
 
-    /// `$x :=`, `$x =` and, of a range, `$i, $x :=`.
+    /// Parses `$x :=`, `$x =` or, in a `range`, `$i, $x :=`.
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<(), Error> {
         let begin = self.next;
         let mut names = Vec::new();
@@ -327,7 +327,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Operands up to a `|` or the end of the pipeline, which stays.
+    /// Parses operands up to a `|` or the end of the pipeline. Does not consume the token that ends the pipeline.
     fn command(&mut self, end: Kind) -> Result<Command, Error> {
         let mut command = Command { at: self.at(), args: Vec::new() };
         loop {
@@ -353,7 +353,7 @@ impl Parser<'_> {
         if command.args.is_empty() { self.error("empty command") } else { Ok(command) }
     }
 
-    /// A term and the fields behind it; none where the command ends.
+    /// Parses a term and any field accesses after it. Returns `None` at the end of the command.
     fn operand(&mut self) -> Result<Option<Operand>, Error> {
         let Some(term) = self.term()? else { return Ok(None) };
         if self.peek_kind() != Some(Kind::Field) {
@@ -426,7 +426,7 @@ impl Parser<'_> {
 
 const KEYWORDS: &[&str] = &["if", "with", "range", "template", "block", "define", "break", "continue"];
 
-/// A number as Go writes them.
+/// Parses a Go number literal.
 fn number(text: &str) -> Option<Value> {
     let (negative, digits) = match text.strip_prefix(['+', '-']) {
         Some(rest) => (text.starts_with('-'), rest),

@@ -1,13 +1,13 @@
-//! `print printf println`.
+//! The formatting functions `print`, `printf` and `println`.
 
 use super::VALUES_MAX;
 use super::quote::{quote, quote_char};
 use super::value::{Value, exponent, float};
 
-/// Widest and most precise that a verb may be; Go has the same bound.
+/// Maximum width and precision of a format verb. Go has the same limit.
 const WIDTH_MAX: usize = 1_000_000;
 
-/// Go's `fmt.Sprint`: a blank between two operands of which neither is text.
+/// Formats like Go's `fmt.Sprint`, which adds a space between two operands if neither is a string.
 pub fn print(args: &[Value]) -> String {
     let mut out = String::new();
     for (index, arg) in args.iter().enumerate() {
@@ -20,17 +20,17 @@ pub fn print(args: &[Value]) -> String {
     out
 }
 
-/// Go's `fmt.Sprintln`.
+/// Formats like Go's `fmt.Sprintln`.
 pub fn println(args: &[Value]) -> String {
     args.iter().map(plain).collect::<Vec<_>>().join(" ") + "\n"
 }
 
-/// As an argument of Go's `fmt`, nothing is `<nil>`.
+/// Formats an argument like Go's `fmt`, which prints a missing value as `<nil>`.
 fn plain(value: &Value) -> String {
     if *value == Value::None { "<nil>".into() } else { value.print() }
 }
 
-/// What stands between `%` and its verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Debug, Clone, Copy, Default)]
 struct Flags {
     minus: bool,
@@ -43,18 +43,18 @@ struct Flags {
 }
 
 impl Flags {
-    /// At least so many characters may come of each value.
+    /// Returns the larger of width and precision, as an estimate of the output size per value.
     fn widest(self) -> usize {
         self.width.max(self.precision).unwrap_or(0)
     }
 }
 
-/// Go's `fmt.Sprintf`.
+/// Formats like Go's `fmt.Sprintf`.
 pub fn printf(format: &str, args: &[Value]) -> String {
     let mut out = String::new();
     let mut rest = format;
     let mut args = args.iter();
-    // Who calls it refuses what is longer.
+    // Stop once the output exceeds the limit, because the caller rejects it anyway.
     while let Some(at) = rest.find('%').filter(|_| out.len() <= VALUES_MAX) {
         out.push_str(&rest[..at]);
         let mut chars = rest[at + 1..].chars();
@@ -110,7 +110,7 @@ fn flags<'a>(
     Ok(flags)
 }
 
-/// A number, or the next argument in place of `*`.
+/// Parses a width or precision: a number, or `*` to take it from the next argument.
 fn size<'a>(
     chars: &mut std::str::Chars<'_>,
     args: &mut impl Iterator<Item = &'a Value>,
@@ -173,7 +173,7 @@ fn one(verb: char, value: &Value, flags: Flags) -> String {
         return text;
     }
     let number = match value {
-        // The precision of an integer says how many zeros it has.
+        // For an integer, an explicit precision determines the zero padding, so the `0` flag does not apply.
         Value::Integer(_) => flags.precision.is_none() && !matches!(verb, 'c' | 'q' | 'U' | 'T'),
         Value::Float(_) => verb != 'T',
         _ => false,
@@ -227,7 +227,7 @@ fn real(x: f64, verb: char, flags: Flags) -> String {
     format!("{}{text}", sign(x.is_sign_negative(), flags))
 }
 
-/// `%g`: the shorter of both forms, with so many significant digits.
+/// Formats like `%g`: the shorter of `%e` and `%f`, with `precision` significant digits.
 fn general(size: f64, precision: Option<usize>) -> String {
     let Some(precision) = precision else { return float(size) };
     let digits = precision.max(1);

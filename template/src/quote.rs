@@ -1,9 +1,9 @@
-//! Go's quoted strings.
+//! Quotes and unquotes Go string literals.
 
 use std::fmt::Write as _;
 use std::str::Chars;
 
-/// As Go's `%q`.
+/// Quotes a string like Go's `%q`.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
     text.chars().for_each(|c| push(&mut quoted, c, '"'));
@@ -11,7 +11,7 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// As Go's `%q` of a rune.
+/// Quotes a character like Go's `%q` for a rune.
 pub fn quote_char(c: char) -> String {
     let mut quoted = String::from("'");
     push(&mut quoted, c, '\'');
@@ -36,7 +36,7 @@ fn push(quoted: &mut String, c: char, mark: char) {
     };
 }
 
-/// The text between quotes, with Go's escapes resolved; none if one is malformed.
+/// Removes the quotes from a literal and resolves Go's escapes. Returns `None` if an escape is malformed.
 pub fn unquote(text: &str) -> Option<String> {
     let inner = text.get(1..text.len().checked_sub(1)?)?;
     if text.starts_with('`') {
@@ -54,7 +54,7 @@ pub fn unquote(text: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// What follows a backslash.
+/// Parses the escape sequence after a backslash and appends its bytes.
 fn escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     let code = match chars.next()? {
         'n' => 0x0a,

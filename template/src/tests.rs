@@ -1,4 +1,4 @@
-//! Against what Go makes of the same templates.
+//! Compares the results of templates with those of Go's `text/template`.
 
 use std::collections::BTreeMap;
 

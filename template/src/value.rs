@@ -1,56 +1,51 @@
-//! What a template walks: JSON, with Go's structs told from its maps.
+//! The data that templates operate on: JSON values that distinguish Go structs from Go maps.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde_json::Value as Json;
 
-/// A value as Go has it.
+/// A template value, modeled on Go's types.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// No value at all, as of a map's key that is not there.
+    /// No value, such as the result of looking up a missing map key.
     None,
-    /// A null, and what it could have been.
+    /// A nil value, with the kind of type that it belongs to.
     Null(Shape),
-    /// `true`
     Bool(bool),
-    /// `1`
     Integer(i64),
-    /// `1.5`
     Float(f64),
-    /// `"a"`
     Text(String),
-    /// `[1 2]`
     List(Vec<Value>),
-    /// Keys are data, and sorted; another key is no error.
+    /// A Go map with sorted keys. Looking up a missing key is not an error.
     Map(BTreeMap<String, Value>),
-    /// Keys are the program's; another key is an error.
+    /// A Go struct with fixed fields. Looking up a missing field is an error.
     Struct(Box<Record>),
 }
 
-/// What a null stands for.
+/// The Go type that a JSON null represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// An empty list.
+    /// A nil slice, which behaves as an empty list.
     List,
-    /// An empty map.
+    /// A nil map, which behaves as an empty map.
     Map,
-    /// Nothing of a type that has no empty value.
+    /// A nil pointer, for types that have no empty value.
     Pointer,
 }
 
-/// A struct.
+/// The contents of a Go struct.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Record {
-    /// In the order of the program.
+    /// The fields in declaration order.
     pub fields: Vec<(String, Value)>,
-    /// What the method `.Label` finds, of the rows of listings.
+    /// The labels that the `.Label` method looks up. Set only for table rows.
     pub labels: Option<BTreeMap<String, String>>,
-    /// A listing's header has every field.
+    /// Whether this is a table header, in which every field name is valid.
     pub is_header: bool,
 }
 
-/// Fields of Docker's that are maps even if all keys look like fields.
+/// Docker fields that are maps, even if all of their keys look like struct field names.
 const MAPS: &[&str] = &[
     "Annotations",
     "Attributes",
@@ -68,7 +63,7 @@ const MAPS: &[&str] = &[
     "Volumes",
 ];
 
-/// Fields of Docker's that are lists when there is none.
+/// Docker fields that are lists, so that null means an empty list.
 const LISTS: &[&str] = &[
     "Aliases",
     "Args",
@@ -111,7 +106,7 @@ impl From<&Json> for Value {
 }
 
 impl Value {
-    /// The row of a listing, whose `.Label "key"` looks into these.
+    /// Creates a table row whose `.Label "key"` method looks up `labels`.
     pub fn row(json: &Json, labels: BTreeMap<String, String>) -> Self {
         match Self::from(json) {
             Self::Struct(mut record) => {
@@ -122,13 +117,15 @@ impl Value {
         }
     }
 
-    /// The header of a listing: words for fields, and for `.Label "a.b"` the last word of the label.
+    /// Creates a table header from the column title of each field. `.Label "a.b"` yields the last component of the
+    /// label key.
     pub fn header(words: BTreeMap<String, Value>) -> Self {
         let fields = words.into_iter().collect();
         Self::Struct(Box::new(Record { fields, labels: None, is_header: true }))
     }
 
-    /// The value of a field of this name.
+    /// Converts the JSON value of the field `name`. The name determines whether the value is a map or a list where JSON
+    /// is ambiguous.
     fn named(name: &str, json: &Json) -> Self {
         match json {
             Json::Null if LISTS.contains(&name) => Self::Null(Shape::List),
@@ -152,7 +149,7 @@ impl Value {
         }
     }
 
-    /// As JSON: structs in their order, maps sorted.
+    /// Converts the value to JSON. Struct fields keep their order, and map keys are sorted.
     pub fn to_json(&self) -> Json {
         match self {
             Self::None | Self::Null(_) => Json::Null,
@@ -168,7 +165,7 @@ impl Value {
         }
     }
 
-    /// What counts as true: all but zero, empty and absent values; a struct always does.
+    /// Returns whether the value is truthy. Zero, empty and missing values are false, and a struct is always true.
     pub fn is_true(&self) -> bool {
         match self {
             Self::None | Self::Null(_) => false,
@@ -182,7 +179,7 @@ impl Value {
         }
     }
 
-    /// Go's name of the type, as far as errors need it.
+    /// Returns the Go type name, with as much detail as error messages need.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::None => "<nil>",
@@ -199,7 +196,7 @@ impl Value {
         }
     }
 
-    /// As Go prints it by itself: `%v`.
+    /// Formats the value as a Go template prints it (`%v`).
     pub fn print(&self) -> String {
         match self {
             Self::None => "<no value>".into(),
@@ -220,7 +217,7 @@ impl Value {
         }
     }
 
-    /// About how many bytes of memory it takes.
+    /// Returns the approximate memory size of the value in bytes.
     pub fn size(&self) -> usize {
         let inside = match self {
             Self::Text(text) => text.len(),
@@ -232,7 +229,7 @@ impl Value {
         size_of::<Self>() + inside
     }
 
-    /// How many values it holds that are no others' container.
+    /// Returns the number of scalars in the value, including map keys.
     pub fn leaves(&self) -> usize {
         match self {
             Self::List(items) => items.iter().map(Self::leaves).sum(),
@@ -246,7 +243,7 @@ impl Value {
         matches!(self, Self::Text(_))
     }
 
-    /// Within another value nothing is `<nil>`.
+    /// Formats the value as an element of a list, map or struct, where a missing value prints as `<nil>`.
     fn print_inside(&self) -> String {
         if *self == Self::None { "<nil>".into() } else { self.print() }
     }
@@ -256,12 +253,12 @@ fn words(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(" ")
 }
 
-/// Go's exported names: those that structs have in templates.
+/// Returns whether `key` is an exported Go name, as struct fields in templates must be.
 fn is_field(key: &str) -> bool {
     key.starts_with(|c: char| c.is_ascii_uppercase()) && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Go's `%v` of a float, which has an exponent below 1e-4 and from 1e6.
+/// Formats a float like Go's `%v`, which uses an exponent for magnitudes below 1e-4 or from 1e6 upward.
 pub fn float(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();
@@ -273,7 +270,7 @@ pub fn float(value: f64) -> String {
     if size != 0.0 && !(1e-4..1e6).contains(&size) { exponent(&format!("{value:e}")) } else { value.to_string() }
 }
 
-/// From Rust's exponents to Go's, of two digits at least and with a sign.
+/// Converts an exponent from Rust's format to Go's, which has a sign and at least two digits.
 pub fn exponent(text: &str) -> String {
     let Some((digits, power)) = text.split_once('e') else { return text.to_owned() };
     let (sign, power) = power.strip_prefix('-').map_or(('+', power), |power| ('-', power));

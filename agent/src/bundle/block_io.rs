@@ -1,4 +1,4 @@
-//! Limits of block devices.
+//! Block I/O limits.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,29 +11,30 @@ use oci_spec::runtime::{
 use super::Host;
 use crate::{Error, Result};
 
-/// Major and minor number of block devices, by path.
+/// The major and minor numbers of block devices, keyed by path.
 pub type DeviceNumbers = BTreeMap<String, (i64, i64)>;
 
 fn refused(key: &'static str, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
-/// Every device that a limit names.
+/// Returns the path of every device that has a block I/O limit.
 pub fn devices(block_io: &BlockIo) -> impl Iterator<Item = &str> {
     let BlockIo { weight: _, weight_devices, read_bps, write_bps, read_iops, write_iops } = block_io;
     let all = [weight_devices, read_bps, write_bps, read_iops, write_iops];
     all.into_iter().flatten().map(|device| device.path.as_str())
 }
 
-/// Numbers for a check of everything else, before a shell has looked at the devices.
+/// Returns placeholder device numbers, so that the limits can be validated before the devices are looked up.
 pub fn unknown_numbers(spec: &ContainerSpec) -> DeviceNumbers {
     devices(&spec.resources.limits.block_io).map(|path| (path.to_owned(), (0, 0))).collect()
 }
 
-/// The limits, and what must be written into files of cgroup v2 as it stands.
+/// The OCI block I/O limits, and raw values to write to cgroup v2 files.
 pub type Limits = (Option<LinuxBlockIo>, Option<HashMap<String, String>>);
 
-/// The limits; the weight of v2 stands apart, because the runtime's own translation of v1's scale is wrong.
+/// Converts block I/O limits to their OCI form. The cgroup v2 weight is returned separately, because the runtime
+/// converts it from the v1 scale incorrectly.
 pub fn limits(block_io: &BlockIo, host: &Host, numbers: &DeviceNumbers) -> Result<Limits> {
     if *block_io == BlockIo::default() {
         return Ok((None, None));
@@ -52,7 +53,7 @@ pub fn limits(block_io: &BlockIo, host: &Host, numbers: &DeviceNumbers) -> Resul
     let mut unified = None;
     match (weight, host.unified_cgroups, &host.io_weight) {
         (Some(weight), true, Some(file)) => {
-            // 10 to 1000 on v1 is 1 to 10000 on v2, except for BFQ's own file, which has v1's scale up to 1000.
+            // The v1 range 10 to 1000 maps to 1 to 10000 on v2. BFQ's weight file keeps the v1 scale.
             let scaled = 1 + (u32::from(weight) - 10) * 9999 / 990;
             let value = if file.contains("bfq") { u32::from(weight) } else { scaled };
             unified = Some(HashMap::from([(file.clone(), value.to_string())]));

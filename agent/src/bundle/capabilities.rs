@@ -1,4 +1,4 @@
-//! Which capabilities a container gets.
+//! Computes the Linux capabilities of a container.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use model::ContainerSpec;
 
 use crate::Error;
 
-/// Every capability, in the kernel's order (linux/capability.h), without `CAP_`.
+/// All capabilities in the kernel's order (`linux/capability.h`), without the `CAP_` prefix.
 pub const ALL: [&str; 41] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -51,7 +51,7 @@ pub const ALL: [&str; 41] = [
     "CHECKPOINT_RESTORE",
 ];
 
-/// Docker's fourteen.
+/// Docker's default capabilities.
 pub const DEFAULT: [&str; 14] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -69,15 +69,15 @@ pub const DEFAULT: [&str; 14] = [
     "SYS_CHROOT",
 ];
 
-/// The names behind a bit set as `/proc/self/status` shows it (`CapBnd`).
+/// Returns the capability names in a bit mask such as `CapBnd` in `/proc/self/status`.
 pub fn from_bits(bits: u64) -> BTreeSet<&'static str> {
     ALL.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, name)| *name).collect()
 }
 
-/// The capabilities of a container, without `CAP_`; `host` are those that this node has to give.
+/// Returns the capabilities of a container, without the `CAP_` prefix. `host` is the set that the daemon can grant.
 ///
 /// # Errors
-/// [`Error::Capability`] for one that does not exist, or that the node lacks.
+/// Returns [`Error::Capability`] if a capability is unknown or the daemon does not have it.
 pub fn of(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSet<&'static str>, Error> {
     let add = names(&spec.cap_add)?;
     let drop = names(&spec.cap_drop)?;

@@ -1,4 +1,5 @@
-//! What is refused before anything is made, by key and value. Docker accepts and drops some of it; here nothing is dropped.
+//! Validates a container spec before anything is created. Errors name the option and its value. Unlike Docker, Orca
+//! never silently ignores an unsupported option.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +8,17 @@ use model::{CgroupnsMode, ContainerSpec, IpcMode, NamespaceMode, NetworkMode, Pi
 use super::{Host, block_io, capabilities, devices, limits, logging, seccomp, users};
 use crate::{Error, Result};
 
-/// Options that libcontainer reads and drops.
+/// The tmpfs options that libcontainer parses but ignores.
 const NOT_PASSED_ON: [&str; 4] = ["sync", "dirsync", "mand", "lazytime"];
 
 pub(super) fn refused(key: &'static str, value: impl ToString, reason: impl Into<String>) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
-/// Refuses what can be refused before anything is made.
+/// Validates a container spec against the host before anything is created.
 ///
 /// # Errors
-/// Naming the key and its value.
+/// Returns an error that names the invalid option and its value.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result<()> {
     capabilities::of(spec, &host.capabilities)?;
     limits::process_limits(spec)?;
@@ -85,8 +86,8 @@ fn namespaces(spec: &ContainerSpec) -> Result<()> {
     }
 }
 
-/// The parameters that belong to a namespace; the others would be the host's. (kernel.domainname of uts is not among them:
-/// there is a key for it.)
+/// The sysctls that belong to the IPC namespace. Sysctls outside any namespace would affect the host. The UTS sysctl
+/// `kernel.domainname` is set with the `domainname` option instead.
 const IPC_PARAMETERS: [&str; 8] = [
     "kernel.msgmax",
     "kernel.msgmnb",
@@ -131,7 +132,7 @@ fn security(spec: &ContainerSpec, host: &Host) -> Result<()> {
         if !host.selinux {
             return Err(refused("label", label, "SELinux is not active on this node"));
         }
-        // It becomes part of a mount's options.
+        // The label is embedded in mount options, so restrict its characters.
         if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
             return Err(refused("label", label, format!("{odd:?} is in no label")));
         }
@@ -162,7 +163,7 @@ fn security(spec: &ContainerSpec, host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// Without `..`, and neither empty nor a hierarchy's root.
+/// Checks that `parent` is not empty, is not a hierarchy root, and has no `.` or `..` components.
 fn cgroup_parent(parent: &str) -> Result<()> {
     let mut parts = parent.split('/').filter(|part| !part.is_empty()).peekable();
     if parts.peek().is_none() || parts.any(|part| matches!(part, "." | "..")) {
@@ -181,7 +182,7 @@ fn runtime(name: &str, host: &Host) -> Result<()> {
     Err(refused("runtime", name, reason))
 }
 
-/// Whether `spec` may join the IPC namespace of a container with `donor`'s.
+/// Checks that the IPC namespace of container `name`, whose IPC mode is `owner_mode`, can be joined.
 pub fn may_join_ipc(name: &str, donor: &IpcMode) -> Result<()> {
     match donor {
         IpcMode::Shareable | IpcMode::Host => Ok(()),
@@ -193,7 +194,7 @@ pub fn may_join_ipc(name: &str, donor: &IpcMode) -> Result<()> {
     }
 }
 
-/// The name of the container that `mode` shares the pid namespace of.
+/// Returns the name of the container whose PID namespace `mode` joins, if any.
 pub fn pid_donor(mode: &PidMode) -> Option<&str> {
     match mode {
         PidMode::Container(name) => Some(name),
@@ -201,7 +202,7 @@ pub fn pid_donor(mode: &PidMode) -> Option<&str> {
     }
 }
 
-/// The name of the container that `mode` shares the IPC namespace of.
+/// Returns the name of the container whose IPC namespace `mode` joins, if any.
 pub fn ipc_donor(mode: &IpcMode) -> Option<&str> {
     match mode {
         IpcMode::Container(name) => Some(name),

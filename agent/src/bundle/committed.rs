@@ -1,11 +1,12 @@
-//! The other way round: from a container to how its image's containers run. Pure.
+//! Builds the image configuration for `commit` from a container. Pure.
 
 use image::manifest::{Healthcheck, RunConfig, Unit};
 use model::{HealthTest, MountSource, Protocol};
 
 use crate::containers::Record;
 
-/// What a container of this record runs as, in an image's words: the image's own with what the spec puts over it.
+/// Returns the image configuration for a commit of `record`: the original image's configuration, overridden by the
+/// container's spec.
 pub fn committed(record: &Record, image: &RunConfig) -> RunConfig {
     let spec = &record.spec;
     let mut config = RunConfig { on_build: Vec::new(), labels: record.labels.clone(), ..image.clone() };
@@ -15,7 +16,7 @@ pub fn committed(record: &Record, image: &RunConfig) -> RunConfig {
     }
     if let Some(entrypoint) = &spec.entrypoint {
         config.entrypoint = Some(entrypoint.clone()).filter(|words| !words.is_empty());
-        // A new entrypoint drops the image's command.
+        // As in Docker, overriding the entrypoint clears the image's command.
         config.cmd = None;
     }
     if let Some(command) = &spec.command {

@@ -1,4 +1,4 @@
-//! Device nodes and the device filter.
+//! Device nodes and device cgroup rules.
 
 use model::ContainerSpec;
 use oci_spec::runtime::{
@@ -7,30 +7,29 @@ use oci_spec::runtime::{
 
 use crate::{Error, Result};
 
-/// A device of the host that a container gets, looked up by a shell.
+/// A host device to expose in a container, as looked up by the executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostDevice {
-    /// Path on the host.
+    /// The path on the host.
     pub source: String,
-    /// Path in the container.
+    /// The path in the container.
     pub target: String,
-    /// Block device; else a character device.
+    /// `true` for a block device, `false` for a character device.
     pub block: bool,
-    /// Its numbers.
+    /// The major device number.
     pub major: i64,
-    /// Its numbers.
+    /// The minor device number.
     pub minor: i64,
-    /// Permission bits.
+    /// The file mode of the device node.
     pub mode: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Some of `rwm`.
+    /// The cgroup permissions: any combination of `r`, `w` and `m`.
     pub access: String,
 }
 
-/// null, full, zero, random, urandom, tty, console, ptmx, and every pseudo-terminal: what each container may use.
+/// The character devices that every container may use: null, zero, full, random, urandom, tty, console, ptmx and all
+/// pseudo-terminals.
 const CHARACTER_DEVICES: [(i64, Option<i64>); 9] = [
     (1, Some(3)),
     (1, Some(5)),
@@ -47,7 +46,7 @@ fn kind(device: &HostDevice) -> LinuxDeviceType {
     if device.block { LinuxDeviceType::B } else { LinuxDeviceType::C }
 }
 
-/// The nodes to make. The runtime itself makes those that each container has.
+/// Returns the device nodes to create. The runtime creates the standard nodes itself.
 pub fn nodes(devices: &[HostDevice]) -> Result<Vec<LinuxDevice>> {
     let node = |device: &HostDevice| {
         Ok(LinuxDeviceBuilder::default()
@@ -63,7 +62,10 @@ pub fn nodes(devices: &[HostDevice]) -> Result<Vec<LinuxDevice>> {
     devices.iter().map(node).collect()
 }
 
-/// Denies all, then allows making any node, and using the usual ones, the spec's own and what its rules say.
+/// Builds the device cgroup rules.
+///
+/// The rules deny everything, then allow mknod for any device. They also allow access to the standard devices, the
+/// spec's devices and the devices in the spec's cgroup rules. A privileged container may access all devices.
 pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<LinuxDeviceCgroup>> {
     if spec.privileged {
         return Ok(vec![rule(true, LinuxDeviceType::A, None, None, "rwm")?]);
@@ -85,7 +87,7 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
     Ok(rules)
 }
 
-/// Docker's `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
+/// Parses a device cgroup rule in Docker's format `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
 pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
     let refused = || Error::Spec {
         key: "device cgroup rule",

@@ -1,4 +1,4 @@
-//! What the process is and what it sees: args, environment, working directory.
+//! The arguments, environment variables and working directory of a container's process.
 
 use image::manifest::RunConfig;
 use model::ContainerSpec;
@@ -8,10 +8,11 @@ use crate::{Error, Result};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Entrypoint and command by Docker's rules: the spec's entrypoint replaces the image's and drops the image's command.
+/// Returns the entrypoint followed by the command. As in Docker, an entrypoint in the spec replaces the image's
+/// entrypoint and clears the image's command.
 ///
 /// # Errors
-/// [`Error::NoCommand`] if nothing is left.
+/// Returns [`Error::NoCommand`] if the result is empty.
 pub fn args(spec: &ContainerSpec, image: &RunConfig) -> Result<Vec<String>> {
     let image_entrypoint = image.entrypoint.as_deref().unwrap_or_default();
     let image_command = image.cmd.as_deref().unwrap_or_default();
@@ -24,8 +25,10 @@ pub fn args(spec: &ContainerSpec, image: &RunConfig) -> Result<Vec<String>> {
     if args.iter().all(String::is_empty) { Err(Error::NoCommand) } else { Ok(args) }
 }
 
-/// Docker's own variables, over them the image's, without those that the spec takes away, over them the spec's.
-/// The shim adds HOME if none of them sets it.
+/// Returns the process environment as `NAME=VALUE` strings.
+///
+/// Docker's defaults are overridden by the image's variables. Variables that the spec unsets are then removed, and the
+/// spec's own variables are applied last. The shim adds `HOME` if it is still unset.
 pub fn environment(facts: &Facts<'_>) -> Vec<String> {
     let mut variables: Vec<(String, String)> = vec![("PATH".into(), PATH.into())];
     variables.push(("HOSTNAME".into(), facts.hostname.into()));
@@ -45,7 +48,7 @@ pub fn environment(facts: &Facts<'_>) -> Vec<String> {
     variables.into_iter().map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-/// The spec's directory, else the image's, else `/`; a relative one is taken from `/`.
+/// Returns the spec's working directory, else the image's, else `/`. A relative path is resolved from `/`.
 pub fn working_dir(spec: &ContainerSpec, image: &RunConfig) -> String {
     let chosen = spec.working_dir.as_deref().unwrap_or(&image.working_dir);
     if chosen.starts_with('/') { chosen.into() } else { format!("/{chosen}") }

@@ -1,4 +1,4 @@
-//! Mounts, and paths that are hidden or read-only.
+//! Mounts, masked paths and read-only paths.
 
 use std::path::PathBuf;
 
@@ -9,23 +9,23 @@ use super::Facts;
 use crate::Result;
 
 const DEVICES: &str = "/dev";
-/// Docker's size of /dev/shm in bytes.
+/// Docker's default size of `/dev/shm`, in bytes.
 const SHM_SIZE: u64 = 64 << 20;
 
-/// Something to mount, made ready by a shell.
+/// A mount whose source has been prepared on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountPoint {
-    /// Absolute path in the container.
+    /// The absolute path in the container.
     pub target: String,
-    /// `bind` or `tmpfs`.
+    /// The mount type: `bind` or `tmpfs`.
     pub kind: &'static str,
-    /// Path on the host, or `tmpfs`.
+    /// The path on the host, or `tmpfs`.
     pub source: PathBuf,
-    /// As mount(8) takes them.
+    /// Mount options, as in mount(8).
     pub options: Vec<String>,
 }
 
-/// Masked and read-only paths; none when all are to be visible.
+/// Returns the masked paths and the read-only paths. Both lists are empty if `visible` is true.
 pub fn hidden_paths(visible: bool) -> (Vec<String>, Vec<String>) {
     if visible {
         return (Vec::new(), Vec::new());
@@ -34,19 +34,20 @@ pub fn hidden_paths(visible: bool) -> (Vec<String>, Vec<String>) {
     (owned(&model::MASKED_PATHS), owned(&model::READ_ONLY_PATHS))
 }
 
-/// Whether mounts made below it are to be seen on the other side, so that the container's root must not be private.
+/// Returns whether the mount uses shared or slave propagation, in which case the container's root must not be a private
+/// mount.
 pub fn is_shared(point: &MountPoint) -> bool {
     point.options.iter().any(|option| matches!(option.as_str(), "shared" | "rshared" | "slave" | "rslave"))
 }
 
-/// The kernel's file systems, then the container's own mounts, a parent before what lies in it. A mount of the user's
-/// replaces one of the kernel's at the same place.
+/// Returns all mounts: the kernel filesystems first, then the container's own, with parents before children. A user's
+/// mount replaces a kernel mount with the same target.
 pub fn mounts(facts: &Facts<'_>) -> Result<Vec<Mount>> {
     let mut own: Vec<&MountPoint> = facts.mounts.iter().collect();
     own.sort_by_key(|mount| mount.target.split('/').filter(|part| !part.is_empty()).count());
     let is_at = |point: &MountPoint, target: &str| point.target.trim_end_matches('/') == target;
     let of = |point: &MountPoint| mount(&point.target, point.kind, point.source.clone(), point.options.clone());
-    // Terminals and shared memory are mounted in it.
+    // A user's `/dev` mount must come before `/dev/pts` and `/dev/shm`, which are mounted inside it.
     let devices = own.iter().position(|point| is_at(point, DEVICES)).map(|index| own.remove(index));
     let replaced = |target: &str| own.iter().any(|point| is_at(point, target));
     let mut mounts = Vec::new();
@@ -92,12 +93,14 @@ fn kernel_mounts(facts: &Facts<'_>) -> Vec<KernelMount> {
     mounts
 }
 
-/// Where programs look for the limits that they are under.
+/// The path at which processes in the container read their cgroup limits.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// The container's cgroups. A v1 hierarchy mounted anew would be writable whatever its options say: there the container's
-/// own directories are bound. They come to be with the container, so that they can't be staged for other users' containers,
-/// which see none.
+/// Returns the mounts that expose the container's cgroups.
+///
+/// A fresh mount of a v1 hierarchy would be writable regardless of its options, so on v1 the container's own cgroup
+/// directories are bind-mounted instead. Those directories are created with the container, too late to be staged. A
+/// container with a user namespace therefore sees no v1 cgroups.
 fn cgroup_mounts(facts: &Facts<'_>) -> Vec<(String, &'static str, PathBuf, Vec<String>)> {
     let access = if facts.spec.privileged || facts.spec.security.writable_cgroups { "rw" } else { "ro" };
     let options = |text: String| text.split(',').map(String::from).collect();
@@ -114,7 +117,8 @@ fn cgroup_mounts(facts: &Facts<'_>) -> Vec<(String, &'static str, PathBuf, Vec<S
     if binds.is_empty() {
         return binds;
     }
-    // With as many files as it needs: nothing can be made in it, though it must be writable until all is mounted.
+    // The tmpfs must stay writable until everything is mounted. Limit its inodes so that nothing else can be created in
+    // it.
     let directory = options(format!("{safe},mode=755,size=4k,nr_inodes={}", binds.len() + 1));
     [(CGROUPS.into(), "tmpfs", "tmpfs".into(), directory)].into_iter().chain(binds).collect()
 }
@@ -123,7 +127,8 @@ fn kernel_mount(target: &'static str, kind: &'static str, source: &str, options:
     (target, kind, source.into(), options.split(',').map(String::from).collect())
 }
 
-/// Message queues and shared memory, of which the latter is a file system of its own that does not go with the namespace.
+/// Returns the mounts for `/dev/mqueue` and `/dev/shm`. `/dev/shm` is a separate filesystem, so sharing the IPC
+/// namespace does not share it automatically.
 fn ipc_mounts(facts: &Facts<'_>) -> Vec<KernelMount> {
     let queues = || kernel_mount("/dev/mqueue", "mqueue", "mqueue", "nosuid,noexec,nodev");
     match facts.spec.ipc {
@@ -134,7 +139,8 @@ fn ipc_mounts(facts: &Facts<'_>) -> Vec<KernelMount> {
             vec![queues(), kernel_mount("/dev/shm", "tmpfs", "shm", &options)]
         }
         IpcMode::Host => vec![
-            // Whatever the host has at /dev/mqueue: the mount shows the queues of the namespace.
+            // A new mqueue mount shows the queues of the IPC namespace, regardless of what the host has at
+            // `/dev/mqueue`.
             queues(),
             kernel_mount("/dev/shm", "bind", "/dev/shm", "rbind,nosuid,noexec,nodev"),
         ],

@@ -1,4 +1,4 @@
-//! Limits of the cgroup and of the process.
+//! Resource limits: cgroup limits and rlimits.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use oci_spec::runtime::{
 use super::{DeviceNumbers, Host, block_io};
 use crate::{Error, Result};
 
-/// Docker's period of CPU quotas in microseconds.
+/// Docker's default CPU quota period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
-/// Docker's least memory limit in bytes.
+/// Docker's minimum memory limit, in bytes.
 const MEMORY_MIN: u64 = 6 << 20;
 
 fn refused(key: &'static str, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
-/// The cgroup's limits.
+/// Validates the spec's cgroup limits and converts them to their OCI form.
 pub fn resources(
     spec: &ContainerSpec,
     devices: &[LinuxDeviceCgroup],
@@ -50,7 +50,7 @@ pub fn resources(
     Ok(builder.build()?)
 }
 
-/// Refuses a limit for which the kernel has no controller.
+/// Returns an error if the kernel does not have the cgroup controller.
 fn available(controller: &'static str, host: &Host) -> Result<()> {
     if host.controllers.contains(controller) {
         return Ok(());
@@ -102,7 +102,7 @@ fn cpu(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::runtime::Li
     Ok(if time || set { Some(cpu.build()?) } else { None })
 }
 
-/// Quota and period in microseconds.
+/// Returns the CPU quota and period in microseconds, or `None` if neither is set.
 fn quota(limits: &Limits, host: &Host) -> Result<Option<(Option<i64>, u64)>> {
     let period = limits.cpu_period.filter(|period| *period > 0);
     let quota = limits.cpu_quota.filter(|quota| *quota != 0);
@@ -133,13 +133,13 @@ fn quota(limits: &Limits, host: &Host) -> Result<Option<(Option<i64>, u64)>> {
     Ok((period.is_some() || quota.is_some()).then(|| (quota, period.unwrap_or(CPU_PERIOD))))
 }
 
-/// As its user wrote it: `1.5`.
+/// Formats nano-CPUs as a decimal CPU count, such as `1.5`.
 fn show_cpus(nano_cpus: u64) -> String {
     let fraction = format!("{:09}", nano_cpus % 1_000_000_000);
     format!("{}.{fraction}", nano_cpus / 1_000_000_000).trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// A list such as `0-2,4` of what the node has.
+/// Checks that `text` is a list such as `0-2,4` and that all its members are in `online`.
 fn checked_set(key: &'static str, text: &str, online: &BTreeSet<u32>) -> Result<String> {
     let wanted = parse_set(text).ok_or_else(|| refused(key, text, "it is not a list such as 0-2,4"))?;
     if !wanted.is_subset(online) {
@@ -149,9 +149,9 @@ fn checked_set(key: &'static str, text: &str, online: &BTreeSet<u32>) -> Result<
     Ok(text.to_owned())
 }
 
-/// The numbers of a list such as `0-2,4`. (cpuset(7), "List format")
+/// Parses a list such as `0-2,4` (cpuset(7), "List format").
 pub fn parse_set(text: &str) -> Option<BTreeSet<u32>> {
-    /// More than any machine has.
+    /// An upper bound above the CPU count of any real machine.
     const MOST: u32 = 8192;
     let mut set = BTreeSet::new();
     for part in text.trim().split(',') {
@@ -211,7 +211,7 @@ fn memory_limit(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::ru
     if reserved > 0 {
         memory = memory.reservation(i64::try_from(reserved).unwrap_or(bytes));
     }
-    // As Docker: without a word about swap there is as much swap as memory.
+    // As in Docker, the swap allowance defaults to the size of the memory limit.
     match limits.memory_swap.filter(|swap| *swap != 0) {
         Some(swap) if swap > 0 && swap < bytes => {
             return Err(refused(
@@ -230,7 +230,7 @@ fn memory_limit(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::ru
     Ok(Some(memory.build()?))
 }
 
-/// The process's limits; those that the spec does not name are the daemon's own.
+/// Returns the process's rlimits. Limits that the spec does not set are inherited from the daemon.
 pub fn process_limits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
         let kind = kind(name).ok_or_else(|| refused("ulimit", name, "there is none of that name"))?;

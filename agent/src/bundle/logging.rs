@@ -1,4 +1,4 @@
-//! Where a container's output goes: what the options mean for this container. Pure.
+//! Resolves a container's log driver options into the shim's log configuration. Pure.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,29 +11,28 @@ use regex::Regex;
 use crate::containers::Record;
 use crate::{Error, Result};
 
-/// Docker's tag where none is given.
+/// Docker's default log tag template.
 const TAG: &str = "{{.ID}}";
 
-/// What a log is made from.
+/// The inputs for building a container's log configuration.
 pub struct LogFacts<'a> {
-    /// The container.
     pub record: &'a Record,
-    /// What its image says.
+    /// The image's runtime configuration.
     pub image: &'a RunConfig,
-    /// The node's host name.
+    /// The node's hostname.
     pub hostname: &'a str,
-    /// The journal's socket.
+    /// The path of the journald socket.
     pub journal: &'a Path,
-    /// The current file.
+    /// The path of the current log file.
     pub path: PathBuf,
-    /// Finds a syslog server's address.
+    /// Resolves the address of a syslog server.
     pub resolve: &'a dyn Fn(&SyslogOptions) -> Result<SyslogAddress>,
 }
 
-/// Refuses what can't be done, before anything is made.
+/// Validates the log driver options before the container is created.
 ///
 /// # Errors
-/// The driver's option, by name.
+/// Returns an error that names the invalid option.
 pub fn check(log: &model::LogConfig) -> Result<()> {
     let options = LogOptions::parse(log)?;
     for (name, pattern) in [("labels-regex", &options.labels_regex), ("env-regex", &options.env_regex)] {
@@ -43,15 +42,15 @@ pub fn check(log: &model::LogConfig) -> Result<()> {
     Ok(())
 }
 
-/// Whether there are files that can be read.
+/// Returns whether the log driver writes local files that can be read back.
 pub fn is_kept(log: &model::LogConfig) -> bool {
     LogOptions::parse(log).is_ok_and(|options| options.file.is_some())
 }
 
-/// What the shim is told.
+/// Builds the log configuration for the shim.
 ///
 /// # Errors
-/// As [`check`].
+/// Fails on the same options as [`check`], or if the syslog address cannot be resolved.
 pub fn log_config(facts: LogFacts<'_>) -> Result<LogConfig> {
     let log = &facts.record.spec.log;
     let options = LogOptions::parse(log)?;
@@ -89,7 +88,7 @@ fn tls_of(server: SyslogServer, options: SyslogTlsOptions) -> Option<SyslogTls> 
     Some(SyslogTls { server_name: host, ca, client: cert.zip(key), skip_verify })
 }
 
-/// The labels and variables that go with each line.
+/// Returns the labels and environment variables to attach to each log line.
 fn attributes(facts: &LogFacts<'_>, options: &LogOptions) -> Result<BTreeMap<String, String>> {
     let env: BTreeMap<String, String> = facts
         .image
@@ -119,7 +118,7 @@ fn regex(option: &str, pattern: &str) -> Result<Regex> {
     })
 }
 
-/// The journal's fields, with Docker's names.
+/// Returns the journald fields, using Docker's field names.
 fn fields(facts: &LogFacts<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
     let id = facts.record.id.to_string();
     let mut fields: BTreeMap<String, String> =
@@ -135,14 +134,15 @@ fn fields(facts: &LogFacts<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> 
     fields
 }
 
-/// A name that the journal takes: capitals, digits and `_`, not beginning with `_` (systemd.journal-fields(7)).
+/// Converts `key` to a valid journald field name: upper-case letters, digits and `_`, not starting with `_`
+/// (systemd.journal-fields(7)).
 fn field_name(key: &str) -> String {
     let upper = key.to_ascii_uppercase();
     let name: String = upper.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     name.trim_start_matches(|c: char| c == '_' || c.is_ascii_digit()).chars().take(64).collect()
 }
 
-/// What a name in a tag's template means for this container.
+/// Returns the value of a tag template field, such as `.Name`, for this container.
 fn value(facts: &LogFacts<'_>, name: &str) -> Option<String> {
     let record = facts.record;
     let image = record.image_id.clone();
@@ -160,11 +160,11 @@ fn value(facts: &LogFacts<'_>, name: &str) -> Option<String> {
     })
 }
 
-/// Names that [`value`] knows.
+/// The fields that a tag template may use.
 const NAMES: [&str; 9] =
     [".ID", ".FullID", ".Name", ".ImageName", ".ImageID", ".ImageFullID", ".Command", ".Hostname", ".DaemonName"];
 
-/// A tag from its template.
+/// Renders a log tag template.
 fn render(template: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     let refuse =
         |reason: String| Error::Log(model::LogError::Value { option: "tag".into(), value: template.into(), reason });

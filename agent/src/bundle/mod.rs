@@ -1,9 +1,16 @@
-//! From image, spec and facts to an OCI runtime configuration, with Docker's behaviour where the spec is silent. Pure.
+//! Builds the OCI runtime configuration from an image, a container spec and host information. Docker's defaults apply
+//! to anything that the spec does not set. Pure.
 //!
-//! - [`capabilities`] and [`seccomp`]: what the process may do · [`environment`]: args, environment, directory
-//! - [`logging`]: where output goes
-//! - [`devices`]: what is below /dev · [`cdi`]: devices by their vendors' files · [`limits`], [`block_io`]: cgroup and process limits · [`filesystem`]: mounts and
-//!   hidden paths · [`users`]: users that are not the host's · [`selinux`]: labels · [`checks`]: what is refused before anything is made
+//! - [`capabilities`], [`seccomp`]: process privileges
+//! - [`environment`]: arguments, environment variables and working directory
+//! - [`logging`]: log driver configuration
+//! - [`devices`]: device nodes in `/dev`
+//! - [`cdi`]: devices described by vendors' CDI files
+//! - [`limits`], [`block_io`]: cgroup limits and rlimits
+//! - [`filesystem`]: mounts and masked paths
+//! - [`users`]: user namespace remapping
+//! - [`selinux`]: SELinux labels
+//! - [`checks`]: spec validation before a container is created
 
 mod block_io;
 pub mod capabilities;
@@ -44,122 +51,123 @@ pub use environment::{args, environment};
 pub use filesystem::MountPoint;
 pub use limits::parse_set;
 
-/// The name of the runtime that is part of Orca.
+/// The name of Orca's built-in OCI runtime.
 pub const BUILT_IN_RUNTIME: &str = "orca";
 
-/// The AppArmor profile of containers that name none: Docker's, by its name, so that what administrators and scanners know of
-/// it holds, and that a dockerd beside Orca has the same.
+/// The default AppArmor profile. It is Docker's profile under Docker's name, so administrators and security scanners
+/// recognize it, and a dockerd on the same host shares it.
 pub const DEFAULT_PROFILE: &str = "docker-default";
-/// What AppArmor calls having no profile.
+/// AppArmor's name for running without a profile.
 pub const UNCONFINED: &str = "unconfined";
 
-/// What this node is like, as far as containers must heed it.
+/// The properties of the host that affect container configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Only cgroup v2 is mounted.
+    /// Whether only cgroup v2 is mounted.
     pub unified_cgroups: bool,
-    /// Swap can be limited.
+    /// Whether the kernel supports swap limits.
     pub swap_accounting: bool,
-    /// `x86_64` or `aarch64`.
+    /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: String,
-    /// Major and minor version.
+    /// The kernel's major and minor version.
     pub kernel: (u32, u32),
-    /// What this daemon has to give.
+    /// The capabilities that the daemon can grant to containers.
     pub capabilities: BTreeSet<&'static str>,
     /// The daemon's own `oom_score_adj`.
     pub oom_score_adj: i32,
-    /// Host name.
     pub hostname: String,
-    /// The cgroup controllers that it has, by their names there.
+    /// The names of the available cgroup controllers.
     pub controllers: BTreeSet<String>,
-    /// v1: where the hierarchy of each controller, or of several together, is mounted, by its name there; v2: none.
+    /// The mount point of each cgroup v1 hierarchy, keyed by controller name or by a combined name such as
+    /// `cpu,cpuacct`. Empty on cgroup v2.
     pub cgroup_hierarchies: BTreeMap<String, PathBuf>,
-    /// Real-time CPU time can be limited.
+    /// Whether the kernel supports real-time CPU limits for cgroups.
     pub realtime_cpu: bool,
-    /// The cgroup file that takes the weight of block devices, if the kernel has one.
+    /// The name of the cgroup file that sets the block I/O weight, if the kernel has one.
     pub io_weight: Option<String>,
-    /// CPUs that are online.
+    /// The CPUs that are online.
     pub cpus: BTreeSet<u32>,
-    /// Memory nodes that are online.
+    /// The NUMA memory nodes that are online.
     pub memory_nodes: BTreeSet<u32>,
-    /// Where its CPUs tell how hot they have run, and so of what others do: hidden as in Docker (GHSA-6fw5-f8r9-fgfm).
+    /// The sysfs paths of the CPUs' thermal throttle counters. They leak information about other workloads, so they are
+    /// masked as in Docker (GHSA-6fw5-f8r9-fgfm).
     pub temperatures: Vec<String>,
-    /// AppArmor is active.
+    /// Whether AppArmor is enabled.
     pub apparmor: bool,
-    /// It has the profile of containers that name none.
+    /// Whether the default AppArmor profile is loaded.
     pub default_profile: bool,
-    /// SELinux is active.
+    /// Whether SELinux is enabled.
     pub selinux: bool,
-    /// Names of the runtimes beside the built-in one.
+    /// The names of the configured runtimes, excluding the built-in runtime.
     pub runtimes: BTreeSet<String>,
-    /// Where device specifications are.
+    /// The directories that contain CDI specifications.
     pub cdi: Vec<PathBuf>,
-    /// The ids that containers have instead of the host's.
+    /// The UID and GID mappings for `--userns-remap`, if enabled.
     pub users: Option<IdMap>,
-    /// Binds show their owners as if the container's ids were the host's.
+    /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
     pub idmapped_binds: bool,
 }
 
-/// The first processes of containers whose namespaces are shared.
+/// The init processes of the other containers whose namespaces a container joins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Peers {
-    /// Of the container whose pid namespace it is.
+    /// The container whose PID namespace is joined.
     pub pid: Option<Peer>,
-    /// Of the container whose IPC namespace and /dev/shm it is.
+    /// The container whose IPC namespace and `/dev/shm` are shared.
     pub ipc: Option<Peer>,
 }
 
-/// The first process of a container.
+/// The init process of a container whose namespace another container joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// As the host numbers it.
+    /// The PID in the host's PID namespace.
     pub process: u32,
-    /// Whose it is.
+    /// The container that the process belongs to.
     pub container: ContainerId,
 }
 
-/// Everything that a configuration is made from.
+/// The inputs for building a container's OCI configuration.
 #[derive(Debug)]
 pub struct Facts<'a> {
-    /// Which container.
     pub id: ContainerId,
-    /// What the user wants.
+    /// The container spec given by the user.
     pub spec: &'a ContainerSpec,
-    /// What the image says.
+    /// The image's runtime configuration.
     pub image: &'a RunConfig,
-    /// Entrypoint and command.
+    /// The entrypoint followed by the command.
     pub args: &'a [String],
-    /// As whom it runs.
+    /// The user that the process runs as.
     pub user: &'a ExecUser,
-    /// Supplementary groups beside the user's own.
+    /// Supplementary groups in addition to the user's own.
     pub groups: &'a [u32],
-    /// Where its root file system will be.
+    /// The path at which the root filesystem will be mounted.
     pub rootfs: &'a Path,
-    /// Volumes, binds, tmpfs, files.
+    /// The prepared volumes, bind mounts, tmpfs mounts and files.
     pub mounts: &'a [MountPoint],
-    /// Devices of the spec; with privilege, all of the host.
+    /// The devices in the spec, or all host devices if the container is privileged.
     pub devices: &'a [HostDevice],
-    /// Its host name.
+    /// The container's hostname.
     pub hostname: &'a str,
-    /// The numbers of block devices that have limits, by path.
+    /// The major and minor numbers of the block devices that have I/O limits, keyed by path.
     pub block_devices: &'a DeviceNumbers,
-    /// Whose namespaces it shares.
+    /// The containers whose PID or IPC namespace this container joins.
     pub peers: Peers,
-    /// Where the shim puts the /dev/shm of another container.
+    /// The path at which the shim mounts another container's `/dev/shm`.
     pub shm: &'a Path,
-    /// Its network namespace; `None`: the host's.
+    /// The path of the container's network namespace, or `None` for host networking.
     pub netns: Option<&'a Path>,
-    /// Below each hierarchy's root; never empty, or the runtime would take its caller's.
+    /// The cgroup path, relative to each hierarchy's root. It must not be empty, or the runtime would use its caller's
+    /// cgroup.
     pub cgroup: &'a Path,
-    /// What comes with its devices beyond nodes, mounts and groups.
+    /// The CDI container edits. Only their environment variables and hooks are read from here.
     pub edits: &'a cdi::Edits,
-    /// Where its user namespace is bound, and its ids; `None`: the host's.
+    /// The bind mount path and ID mappings of the container's user namespace, or `None` to use the host's.
     pub users: Option<(&'a Path, &'a IdMap)>,
-    /// The node.
     pub host: &'a Host,
 }
 
-/// The host name of a container.
+/// Returns the container's hostname: the spec's if set, the host's with host networking, and otherwise the short
+/// container ID.
 pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host: &Host) -> String {
     match &spec.hostname {
         Some(name) => name.clone(),
@@ -168,10 +176,10 @@ pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host:
     }
 }
 
-/// The limits of a container's cgroup as an update sets them. Rates of devices stay as they are.
+/// Returns the cgroup limits to apply when a container is updated. Per-device I/O limits are left unchanged.
 ///
 /// # Errors
-/// Naming the key and its value.
+/// Returns an error that names the invalid option and its value.
 pub fn resources(spec: &ContainerSpec, host: &Host) -> Result<oci_spec::runtime::LinuxResources> {
     let mut spec = spec.clone();
     let weight = spec.resources.limits.block_io.weight;
@@ -179,20 +187,20 @@ pub fn resources(spec: &ContainerSpec, host: &Host) -> Result<oci_spec::runtime:
     limits::resources(&spec, &[], host, &DeviceNumbers::new())
 }
 
-/// The configuration.
+/// Builds the OCI runtime configuration of a container.
 ///
 /// # Errors
-/// What the spec asks for in vain, by key.
+/// Returns an error that names the option if the spec requests something invalid or unsupported.
 pub fn runtime_spec(facts: &Facts<'_>) -> Result<Spec> {
     let root = RootBuilder::default().path(facts.rootfs).readonly(facts.spec.read_only).build()?;
     let mut builder = SpecBuilder::default()
-        // Debian's crun takes no later one.
+        // Debian's crun does not accept a later version.
         .version("1.0.2")
         .root(root)
         .process(process(facts)?)
         .mounts(filesystem::mounts(facts)?)
         .linux(linux(facts)?);
-    // The host's namespace keeps the host's name.
+    // Do not set a hostname in the host's UTS namespace.
     if facts.spec.uts == NamespaceMode::Private {
         builder = builder.hostname(facts.hostname);
     }
@@ -205,7 +213,7 @@ pub fn runtime_spec(facts: &Facts<'_>) -> Result<Spec> {
     }
     let mut config = builder.build()?;
     if facts.spec.uts == NamespaceMode::Host {
-        // The builder has a name of its own.
+        // Clear the builder's default hostname.
         config.set_hostname(None);
     }
     if !facts.edits.hooks.is_empty() {
@@ -214,7 +222,7 @@ pub fn runtime_spec(facts: &Facts<'_>) -> Result<Spec> {
     Ok(config)
 }
 
-/// Programs that make devices ready, by their moments.
+/// Converts CDI hooks to OCI hooks, grouped by lifecycle stage.
 fn hooks(hooks: &[cdi::Hook]) -> Result<Hooks> {
     let of = |kind: cdi::HookKind| -> Result<Option<Vec<Hook>>> {
         let own: Vec<&cdi::Hook> = hooks.iter().filter(|hook| hook.kind == kind).collect();
@@ -228,7 +236,7 @@ fn hooks(hooks: &[cdi::Hook]) -> Result<Hooks> {
         (!own.is_empty()).then(|| own.iter().map(build).collect()).transpose()
     };
     let mut built = Hooks::default();
-    // Prestart is what createRuntime was called before; its moment is the same.
+    // `prestart` is the deprecated name of `createRuntime`. Both run at the same point.
     #[allow(deprecated)]
     built
         .set_prestart(of(cdi::HookKind::Prestart)?)
@@ -254,7 +262,7 @@ fn process(facts: &Facts<'_>) -> Result<Process> {
         .cwd(environment::working_dir(spec, facts.image))
         .capabilities(process_capabilities(facts)?)
         .rlimits(limits::process_limits(spec)?);
-    // A daemon that is protected from the kernel's killer does not protect its containers.
+    // Containers must not inherit the daemon's protection from the OOM killer.
     if let Some(score) = spec.oom_score_adj.or((facts.host.oom_score_adj < 0).then_some(0)) {
         builder = builder.oom_score_adj(score);
     }
@@ -262,14 +270,14 @@ fn process(facts: &Facts<'_>) -> Result<Process> {
         builder = builder.apparmor_profile(profile);
     }
     let mut process = builder.build()?;
-    // Some(false) with a seccomp filter is refused by the runtime: absent, or true.
+    // The runtime rejects `Some(false)` together with a seccomp filter, so use `None` or `Some(true)`.
     process.set_no_new_privileges(spec.security.no_new_privileges.then_some(true));
     process.set_selinux_label(labels(spec, facts.id, facts.host).map(|labels| labels.process));
     Ok(process)
 }
 
-/// The AppArmor profile of a container: the one that it names, else the default one. With privilege there is none unless it
-/// is named.
+/// Returns the AppArmor profile named in the spec, or else the default profile. A privileged container has no profile
+/// unless the spec names one.
 pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &Host) -> Option<&'a str> {
     match spec.security.apparmor.as_deref() {
         Some(UNCONFINED) => None,
@@ -278,13 +286,14 @@ pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &Host) -> Option<&'a 
     }
 }
 
-/// The SELinux labels of a container; none if it is not confined, as a privileged one.
+/// Returns the container's SELinux labels, or `None` if SELinux does not confine it, for example because it is
+/// privileged.
 pub fn labels(spec: &ContainerSpec, id: ContainerId, host: &Host) -> Option<selinux::Labels> {
     let confined = host.selinux && !spec.privileged;
     confined.then(|| selinux::labels(&spec.security.labels, id)).flatten()
 }
 
-/// Devices have the last word on the variables that they need.
+/// Applies the CDI environment variables to `env`, overriding variables of the same name.
 fn with_edits(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
     let name = |entry: &str| entry.split_once('=').map_or(entry.len(), |(name, _)| name.len());
     for edit in edits {
@@ -294,8 +303,10 @@ fn with_edits(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
     env
 }
 
-/// Bounding, permitted and effective are one set for root; another user has only the bound, as execve(2) would leave it.
-/// Nothing is inheritable or ambient.
+/// Builds the process's capability sets.
+///
+/// For root, the bounding, permitted and effective sets are equal. Other users get only the bounding set, which is what
+/// execve(2) would leave them. The inheritable and ambient sets are always empty.
 fn process_capabilities(facts: &Facts<'_>) -> Result<oci_spec::runtime::LinuxCapabilities> {
     let names = capabilities::of(facts.spec, &facts.host.capabilities)?;
     let parse = |name: &&str| name.parse::<Capability>().ok();
@@ -312,7 +323,7 @@ fn process_capabilities(facts: &Facts<'_>) -> Result<oci_spec::runtime::LinuxCap
 
 fn linux(facts: &Facts<'_>) -> Result<oci_spec::runtime::Linux> {
     let spec = facts.spec;
-    // In a user namespace no node can be made: they are mounted.
+    // Device nodes cannot be created in a user namespace, so they are bind-mounted instead.
     let devices = if facts.users.is_some() { Vec::new() } else { devices::nodes(facts.devices)? };
     let rules = devices::cgroup_rules(spec, facts.devices)?;
     let visible = spec.privileged || spec.security.systempaths_unconfined;
@@ -326,7 +337,8 @@ fn linux(facts: &Facts<'_>) -> Result<oci_spec::runtime::Linux> {
         .masked_paths(masked)
         .readonly_paths(read_only);
     if facts.mounts.iter().any(filesystem::is_shared) {
-        // The specification's word; it is recursive all the same, which others say as mount(8) does.
+        // The OCI spec calls this mode `slave`, and the built-in runtime applies it recursively. Other runtimes need
+        // mount(8)'s name `rslave` for that.
         let built_in = matches!(spec.runtime.as_deref(), None | Some(BUILT_IN_RUNTIME));
         builder = builder.rootfs_propagation(if built_in { "slave" } else { "rslave" });
     }
@@ -346,7 +358,7 @@ fn linux(facts: &Facts<'_>) -> Result<oci_spec::runtime::Linux> {
     Ok(builder.build()?)
 }
 
-/// The system call filter. With privilege there is none, unless the user gives one.
+/// Builds the seccomp filter. A privileged container has no filter unless the user supplies a profile.
 fn filter(facts: &Facts<'_>) -> Result<Option<LinuxSeccomp>> {
     let capabilities = capabilities::of(facts.spec, &facts.host.capabilities)?;
     let target = seccomp::Target {
@@ -382,8 +394,9 @@ fn namespaces(facts: &Facts<'_>) -> Result<Vec<LinuxNamespace>> {
         IpcMode::Host => {}
         IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", facts.peers.ipc)?),
     }
-    // As Docker: private with v2, also with privilege, and the host's with v1. What divides its own cgroup, such as systemd and other
-    // container engines, would else divide the host's.
+    // As in Docker, the default is a private cgroup namespace on v2 (even if privileged) and the host's on v1.
+    // Otherwise software that subdivides its cgroup, such as systemd or a nested container engine, would subdivide the
+    // host's.
     let private = match facts.spec.cgroupns {
         CgroupnsMode::Default => facts.host.unified_cgroups,
         CgroupnsMode::Private => true,

@@ -1,9 +1,8 @@
-//! System call filters: Docker's default one and those of users, in Docker's published profile format, and their
-//! translation for one container.
+//! Converts seccomp profiles in Docker's format, both the default and custom ones, into a filter for one container.
 //!
-//! The format is that of <https://docs.docker.com/engine/security/seccomp/>: an entry counts if every capability that it
-//! includes is there, none that it excludes is, and architecture and kernel fit. Older profiles name `architectures`
-//! instead of `archMap`, and one system call an entry.
+//! The format is described at <https://docs.docker.com/engine/security/seccomp/>. A rule applies if the container has
+//! all of its included capabilities and none of its excluded ones, and if the architecture and kernel version match.
+//! Older profiles use `architectures` instead of `archMap`, and name one system call per rule.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +16,7 @@ use crate::Error;
 
 const DEFAULT: &str = include_str!("../../data/seccomp.json");
 
-/// A profile as Docker publishes them.
+/// A seccomp profile in Docker's format.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Profile {
@@ -47,7 +46,7 @@ struct Rule {
     #[serde(default)]
     names: Vec<String>,
     name: Option<String>,
-    /// For people.
+    /// A free-form comment, which is ignored.
     #[serde(rename = "comment")]
     _comment: Option<String>,
     action: LinuxSeccompAction,
@@ -60,7 +59,7 @@ struct Rule {
     excludes: Filter,
 }
 
-/// Docker's own tools write null for what is empty.
+/// Deserializes `null` as the default value, because Docker's tools write `null` for empty fields.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
@@ -75,32 +74,32 @@ struct Filter {
     min_kernel: Option<String>,
 }
 
-/// What a profile's conditions are about.
+/// The container and host properties that a profile's conditions are evaluated against.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
-    /// The container's capabilities, without `CAP_`.
+    /// The container's capabilities, without the `CAP_` prefix.
     pub capabilities: &'a BTreeSet<&'static str>,
-    /// `x86_64` or `aarch64`.
+    /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: &'a str,
-    /// Major and minor version of the kernel.
+    /// The kernel's major and minor version.
     pub kernel: (u32, u32),
 }
 
-/// Longest profile that is read, in bytes; Docker's own has 15,000.
+/// The maximum size of a profile, in bytes. Docker's default profile has about 15,000.
 const LONGEST: usize = 1 << 20;
 
-/// Docker's default filter for this container.
+/// Builds Docker's default seccomp filter for a container.
 ///
 /// # Errors
-/// If the architecture is none that Orca runs on.
+/// Fails if the architecture is unsupported.
 pub fn default_filter(target: Target<'_>) -> Result<LinuxSeccomp, Error> {
     translate(serde_json::from_str(DEFAULT).map_err(Error::SeccompProfile)?, target)
 }
 
-/// The filter of a user's profile for this container; `None` if it allows everything.
+/// Builds a filter from a custom seccomp profile. Returns `None` if the profile allows everything.
 ///
 /// # Errors
-/// [`Error::Spec`] for a text that is no profile.
+/// Returns [`Error::Spec`] if `profile` is invalid.
 pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>, Error> {
     let refused =
         |reason: String| Error::Spec { key: "seccomp profile", value: profile.chars().take(60).collect(), reason };

@@ -1,29 +1,30 @@
-//! SELinux labels of containers, as Docker makes them (`--security-opt label=…`).
+//! Generates SELinux labels for containers in the same way as Docker (`--security-opt label=…`).
 
 use model::ContainerId;
 
-/// What a container's processes are, but for what the user says of it.
+/// The default user, role and type of container processes.
 const PROCESS: [&str; 3] = ["system_u", "system_r", "container_t"];
-/// What containers may read and write.
+/// The user, role and type of files that containers may read and write.
 const FILES: [&str; 3] = ["system_u", "object_r", "container_file_t"];
-/// The level of what all containers may use.
+/// The level of files that all containers may access.
 pub const SHARED: &str = "s0";
 
-/// The labels of a container.
+/// The SELinux labels of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Labels {
-    /// Of its processes.
+    /// The label of the container's processes.
     pub process: String,
-    /// Of its own files.
+    /// The label of the container's files.
     pub mount: String,
 }
 
-/// The labels that a user's options come to; `None`: nothing was asked for, or that there be none.
+/// Builds the labels from the user's `label` options. Returns `None` if there are no options or one of them is
+/// `disable`.
 pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
     if options.is_empty() || options.iter().any(|option| option == "disable") {
         return None;
     }
-    // The last one counts.
+    // The last occurrence of a key wins.
     let said = |key: &str| options.iter().rev().find_map(|option| option.strip_prefix(key)?.strip_prefix(':'));
     let level = said("level").map_or_else(|| level(container), str::to_owned);
     let part = |key, default| said(key).unwrap_or(default);
@@ -34,21 +35,21 @@ pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
     })
 }
 
-/// The label of files that containers without labels of their own may be given, of a level.
+/// Returns the default container file label at `level`, for containers that have no custom labels.
 pub fn files(level: &str) -> String {
     let [user, role, kind] = FILES;
     format!("{user}:{role}:{kind}:{level}")
 }
 
-/// The same label for files that all containers may use.
+/// Returns `label` with its level replaced by the level that all containers may access.
 pub fn shared(label: &str) -> String {
     let parts: Vec<&str> = label.splitn(4, ':').take(3).collect();
     format!("{}:{SHARED}", parts.join(":"))
 }
 
-/// The level that is one container's own: two categories, which follow from its id.
+/// Returns the private MCS level of a container: two categories derived from its ID.
 pub fn level(container: ContainerId) -> String {
-    /// Of so many categories; libselinux has no more.
+    /// The number of categories that libselinux supports.
     const CATEGORIES: u16 = 1024;
     let digits = container.to_string();
     let number = |range: std::ops::Range<usize>| u16::from_str_radix(digits.get(range).unwrap_or("0"), 16).unwrap_or(0);

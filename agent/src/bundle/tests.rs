@@ -50,7 +50,7 @@ fn peer(process: u32) -> Option<super::Peer> {
     Some(super::Peer { process, container: ContainerId::from_random([0xef; 32]) })
 }
 
-/// The configuration as JSON, with what has no order sorted.
+/// Builds the OCI configuration as JSON, with unordered sets sorted.
 fn config(spec: &ContainerSpec, user: &ExecUser, host: &Host) -> Value {
     let image = image();
     let args = args(spec, &image).unwrap();
@@ -94,7 +94,7 @@ fn root() -> ExecUser {
 fn golden(name: &str, config: &Value) {
     let path = format!("{}/src/bundle/golden/{name}.json", env!("CARGO_MANIFEST_DIR"));
     let mut config = config.clone();
-    // Its own tests look at the filter.
+    // The seccomp module tests the rules, so compare only their count here.
     if let Some(seccomp) = config["linux"].get_mut("seccomp") {
         seccomp["syscalls"] = Value::from(seccomp["syscalls"].as_array().unwrap().len());
     }

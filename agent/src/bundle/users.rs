@@ -1,5 +1,5 @@
-//! Users that are not the host's: which ids a node gives to its containers, and what of a configuration must be staged for a
-//! first process that is nobody to the host. Pure.
+//! User namespace remapping (`--userns-remap`): selects the subordinate IDs for containers, and stages host paths for
+//! an init process that has no privileges on the host. Pure.
 
 use std::path::{Path, PathBuf};
 
@@ -11,31 +11,31 @@ use super::Host;
 use super::checks::refused;
 use crate::{Error, Result};
 
-/// The user whose subordinate ids `--userns-remap default` takes: Docker's.
+/// The user whose subordinate IDs `--userns-remap default` uses, as in Docker.
 pub const DEFAULT_USER: &str = "dockremap";
-/// How many ids a range has that Orca reserves, and the first it takes: those of useradd(8).
+/// The size of the ID range that Orca reserves, and the lowest ID of such a range. Both match useradd(8).
 const COUNT: u32 = 65_536;
 const FIRST: u32 = 100_000;
-/// More lines than the kernel takes in a map. (user_namespaces(7))
+/// The maximum number of lines that the kernel accepts in an ID map (user_namespaces(7)).
 const RANGES_MAX: usize = 340;
 
-/// The texts in which users and their subordinate ids are found.
+/// The contents of the files that define users, groups and their subordinate IDs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Databases<'a> {
-    /// /etc/passwd (passwd(5)).
+    /// The contents of `/etc/passwd` (passwd(5)).
     pub passwd: &'a str,
-    /// /etc/group (group(5)).
+    /// The contents of `/etc/group` (group(5)).
     pub group: &'a str,
-    /// /etc/subuid (subuid(5)).
+    /// The contents of `/etc/subuid` (subuid(5)).
     pub subuid: &'a str,
-    /// /etc/subgid (subgid(5)).
+    /// The contents of `/etc/subgid` (subgid(5)).
     pub subgid: &'a str,
 }
 
-/// The ids of `--userns-remap default|USER[:GROUP]|UID[:GID]`.
+/// Returns the ID mappings for `--userns-remap default|USER[:GROUP]|UID[:GID]`.
 ///
 /// # Errors
-/// What is missing in which file.
+/// Returns an error that names the file in which an entry is missing or invalid.
 pub fn remap(wanted: &str, from: Databases<'_>) -> Result<IdMap> {
     let bad = |reason: String| refused("--userns-remap", wanted, reason);
     let (user, group) = match wanted {
@@ -59,7 +59,7 @@ pub fn remap(wanted: &str, from: Databases<'_>) -> Result<IdMap> {
     Ok(map)
 }
 
-/// A user's or group's name and number; both name it in subuid(5).
+/// Looks up a user or group and returns its name and numeric ID. Either can identify it in subuid(5).
 fn names(wanted: &str, text: &str) -> Option<Vec<String>> {
     text.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -74,7 +74,7 @@ struct Subordinate<'a> {
     count: u32,
 }
 
-/// `OWNER:FIRST:COUNT` in each line.
+/// Parses lines of the form `OWNER:FIRST:COUNT`, skipping malformed lines.
 fn subordinates(text: &str) -> impl Iterator<Item = Subordinate<'_>> {
     text.lines().filter_map(|line| {
         let mut fields = line.split(':');
@@ -84,7 +84,7 @@ fn subordinates(text: &str) -> impl Iterator<Item = Subordinate<'_>> {
     })
 }
 
-/// One after the other, as Docker numbers them.
+/// Maps the owner's subordinate ranges to consecutive container IDs starting at 0, as Docker does.
 fn ranges(owner: &[String], text: &str) -> Result<Vec<IdRange>, String> {
     let mut next = 0u32;
     let mut found = Vec::new();
@@ -106,7 +106,8 @@ fn ranges(owner: &[String], text: &str) -> Result<Vec<IdRange>, String> {
     }
 }
 
-/// The line that reserves ids for [`DEFAULT_USER`] where there is none, beyond all that are given already.
+/// Returns a subuid or subgid line that reserves IDs for [`DEFAULT_USER`] above all existing ranges. Returns `None` if
+/// that user already has a range or no IDs are left.
 #[must_use]
 pub fn reservation(text: &str) -> Option<String> {
     if subordinates(text).any(|range| range.owner == DEFAULT_USER) {
@@ -119,13 +120,14 @@ pub fn reservation(text: &str) -> Option<String> {
     Some(format!("{before}{DEFAULT_USER}:{first}:{COUNT}\n"))
 }
 
-/// The ids of a container; `None`: the host's.
+/// Returns the container's ID mappings, or `None` if it uses the host's user namespace.
 #[must_use]
 pub fn mapped<'a>(spec: &ContainerSpec, host: &'a Host) -> Option<&'a IdMap> {
     host.users.as_ref().filter(|_| spec.userns == NamespaceMode::Private)
 }
 
-/// Refuses what cannot be with other users than the host's, in Docker's words where it refuses it too.
+/// Rejects options that are incompatible with user namespace remapping. Uses Docker's messages for the options that
+/// Docker also rejects.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result<()> {
     if mapped(spec, host).is_none() {
         return Ok(());
@@ -161,7 +163,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result
     Ok(())
 }
 
-/// Refuses a user that the map has no room for.
+/// Checks that `map` covers `uid` and all of `gids`.
 pub fn check_ids(map: &IdMap, uid: u32, gids: impl IntoIterator<Item = u32>) -> Result<()> {
     let reason = "the container's user namespace has no such id: give the remapped user more in /etc/subuid and \
         /etc/subgid, or use --userns host";
@@ -174,7 +176,7 @@ pub fn check_ids(map: &IdMap, uid: u32, gids: impl IntoIterator<Item = u32>) -> 
     }
 }
 
-/// The ids for a configuration.
+/// Converts ID ranges to OCI ID mappings.
 pub(super) fn mappings(ranges: &[IdRange]) -> Result<Vec<LinuxIdMapping>> {
     let one = |range: &IdRange| {
         let builder = LinuxIdMappingBuilder::default().container_id(range.container).host_id(range.host);
@@ -183,28 +185,28 @@ pub(super) fn mappings(ranges: &[IdRange]) -> Result<Vec<LinuxIdMapping>> {
     ranges.iter().map(one).collect()
 }
 
-/// The root file system of a container with other users, below its stage.
+/// Returns the rootfs path of a container with a user namespace, inside the staging directory.
 #[must_use]
 pub fn staged_root(stage: &Path) -> PathBuf {
     stage.join("rootfs")
 }
 
-/// Whose ids the files of a source have.
+/// The ID space in which the files of a mount source are owned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ids {
-    /// The host's.
+    /// The files have host IDs and are mounted without an ID mapping.
     Host,
-    /// The container's, in a path of the host.
+    /// The source is a host path whose files have container IDs. The mount is idmapped.
     Bind,
-    /// The container's, in a volume.
+    /// The source is a volume whose files have container IDs. The mount is idmapped.
     Volume,
 }
 
-/// Makes a configuration name everything of the host by its place on the stage, and tells what belongs there. `ids` says
-/// whose ids the files of a source have.
+/// Rewrites the host paths in `config` to paths in the staging directory, and returns the bind mounts that the shim
+/// must create there. `ids` returns the ID space of each mount source.
 ///
 /// # Errors
-/// Never, for a configuration that [`super::runtime_spec`] made.
+/// Never fails for a configuration built by [`super::runtime_spec`].
 pub fn stage(config: &mut Spec, stage: &Path, ids: impl Fn(&Path) -> Ids) -> Result<Vec<StagedBind>> {
     let mut binds = Vec::new();
     let mut mounts = config.mounts().clone().unwrap_or_default();
@@ -222,7 +224,7 @@ pub fn stage(config: &mut Spec, stage: &Path, ids: impl Fn(&Path) -> Ids) -> Res
     let mut linux = config.linux().clone().ok_or(Error::NoPeer)?;
     let mut namespaces = linux.namespaces().clone().unwrap_or_default();
     for namespace in &mut namespaces {
-        // The user namespace is entered first, with the host's permissions.
+        // The user namespace needs no staging, because it is entered first, with host privileges.
         let path = namespace.path().clone().filter(|_| namespace.typ() != LinuxNamespaceType::User);
         if let Some(source) = path {
             let target = stage.join("namespaces").join(namespace.typ().to_string());

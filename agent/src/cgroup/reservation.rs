@@ -1,19 +1,22 @@
-//! Whether the kernel heeds reservations of memory. With cgroup v1 newer ones (7.3 is one) take `memory.soft_limit_in_bytes` and forget it.
+//! Detects whether the kernel enforces memory reservations. On cgroup v1, newer kernels (such as 7.3) accept
+//! `memory.soft_limit_in_bytes` but ignore it.
 
 use std::sync::LazyLock;
 use std::{fs, io};
 
-/// What is written to find out: whole pages, whatever their size.
+/// The limit that the probe writes. It is a multiple of every page size.
 const TRIED: &str = "16777216";
 
-/// What to tell who reserves so many bytes here. It is no refusal: the scheduler counts them all the same.
+/// Returns a warning if the kernel would ignore a memory reservation of `bytes`. This is not an error, because the
+/// scheduler still accounts for the reservation.
 pub fn warning(bytes: u64) -> Option<String> {
     static IS_FORGOTTEN: LazyLock<bool> = LazyLock::new(|| is_forgotten().unwrap_or(false));
     let text = "this kernel has no soft limits in cgroup v1: a memory reservation protects no container; boot the node with cgroup v2";
     (bytes > 0 && *IS_FORGOTTEN).then(|| text.to_owned())
 }
 
-/// Tries it with a cgroup that nobody is in. An error: there is no cgroup v1, or no right to it.
+/// Probes whether the kernel ignores soft limits, using an empty cgroup. Fails if cgroup v1 is unavailable or not
+/// writable.
 fn is_forgotten() -> io::Result<bool> {
     let group = format!("/sys/fs/cgroup/memory/orca.{}.probe", std::process::id());
     let file = format!("{group}/memory.soft_limit_in_bytes");

@@ -1,22 +1,25 @@
-//! Which files of a cgroup hold which limits. Pure. (cgroups(7), Documentation/admin-guide/cgroup-v1 and cgroup-v2.rst)
+//! Maps resource limits to cgroup files. Pure.
+//!
+//! See cgroups(7), and `cgroup-v1` and `cgroup-v2.rst` in the kernel's `Documentation/admin-guide`.
 
 use oci_spec::runtime::LinuxResources;
 
-/// A file and what is written into it.
+/// A cgroup file and the value to write to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Whose it is with version 1.
+    /// The controller that owns the file on cgroup v1.
     pub controller: &'static str,
-    /// In the cgroup's directory.
+    /// The file name, relative to the cgroup's directory.
     pub file: String,
-    /// A number, or what the file has in place of one.
+    /// The value: a number, or a keyword such as `max`.
     pub value: String,
 }
 
-/// Docker's period of CPU quotas in microseconds.
+/// Docker's default CPU quota period, in microseconds.
 const PERIOD: u64 = 100_000;
 
-/// The files of these limits; `io_weight` is the file that holds the weight of block I/O, where the kernel has one.
+/// Returns the cgroup file settings for `resources`. `io_weight` is the name of the block I/O weight file, if the
+/// kernel has one.
 pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&str>) -> Vec<Setting> {
     let mut found = Vec::new();
     let mut put = |controller, file: &str, value: String| found.push(Setting { controller, file: file.into(), value });
@@ -32,7 +35,7 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
                 }
             }
         }
-        // Version 2 has none; there it was refused.
+        // Cgroup v2 has no real-time limits, and validation has already rejected them there.
         if let Some(period) = cpu.realtime_period().filter(|_| !unified) {
             put("cpu", "cpu.rt_period_us", period.to_string());
         }
@@ -60,7 +63,7 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
         }
         if let Some(swap) = memory.swap() {
             match unified {
-                // It counts swap alone.
+                // On v2, this limit covers only swap, not memory plus swap.
                 true => {
                     put("memory", "memory.swap.max", bytes(if swap < 0 { swap } else { swap - limit.unwrap_or(0) }))
                 }
@@ -84,13 +87,13 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
     found
 }
 
-/// What takes away the limits of `before` that are not among those of now.
+/// Returns the settings that reset every limit that is in `before` but not in `now`.
 pub fn lifted(before: Vec<Setting>, now: &[Setting]) -> Vec<Setting> {
     let gone = before.into_iter().filter(|old| !now.iter().any(|new| new.file == old.file));
     gone.map(|old| Setting { value: unlimited(&old.file).into(), ..old }).collect()
 }
 
-/// What the kernel has in a file without a limit.
+/// Returns the value that a cgroup file has when no limit is set.
 fn unlimited(file: &str) -> &'static str {
     match file {
         "cpu.max" => "max 100000",
@@ -101,12 +104,12 @@ fn unlimited(file: &str) -> &'static str {
         "cpuset.cpus" | "cpuset.mems" => "\n",
         "memory.max" | "memory.swap.max" | "pids.max" => "max",
         weight if weight.ends_with("weight") => "100",
-        // Quota and bytes of version 1.
+        // The v1 CPU quota and memory limits.
         _ => "-1",
     }
 }
 
-/// Version 1's 2 to 262,144 as version 2's 1 to 10,000, in the way that every runtime has agreed on.
+/// Converts v1 CPU shares (2 to 262,144) to a v2 weight (1 to 10,000), using the formula common to container runtimes.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }

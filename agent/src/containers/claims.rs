@@ -1,4 +1,5 @@
-//! A standalone container has an address outside of its node's parts of a network when the managers have granted it (ADR 40).
+//! Static IP reservations. A standalone container can use an address outside its node's address blocks only after the
+//! managers grant a claim for it (ADR 40).
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -12,19 +13,19 @@ use super::{Containers, Record, Shared, State};
 use crate::network::claims::{answers, needs_claim, verdict};
 use crate::{Error, Result, clock};
 
-/// How long a verdict is waited for: longer than an election takes.
+/// How long to wait for the managers to decide on a claim. This is longer than a leader election takes.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// What the node claims.
+/// The static addresses that this node claims.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// As it was said last. What has once been left out comes back with another ticket.
+    /// The claims as last reported to the managers. A claim that is dropped and added again gets a new ticket.
     said: Vec<AddressClaim>,
-    /// Containers that are being connected, as they are to be.
+    /// The prospective records of containers that are being connected to a network.
     joining: Vec<Weak<Record>>,
 }
 
-/// Keeps the addresses claimed that a container is being connected with, until its record has them or it is given up.
+/// Keeps addresses claimed while a container is being connected, until its record has them or the attempt fails.
 pub struct Joining<'a> {
     shared: &'a Shared,
     record: Option<Arc<Record>>,
@@ -38,36 +39,36 @@ impl Drop for Joining<'_> {
 }
 
 impl Containers {
-    /// The node's claims, and its answers to those of others.
+    /// Returns this node's claims, followed by its responses to other nodes' claims.
     pub(crate) async fn claims(&self) -> Vec<AddressClaim> {
         let networks = self.shared.executor.networks();
         let (mut claims, answers) = {
-            // Addresses are given out under this lock: whoever has it next knows of the claims that are answered here.
+            // Addresses are allocated under this lock, so any later allocation sees the claims that are answered here.
             let mut state = self.shared.state();
             self.shared.renew_claims(&mut state);
             let holder = |network, address| holder(&state, network, address);
             (state.claims.said.clone(), answers(&networks.assigned(), networks.node(), holder))
         };
-        // The next daemon has to know of them too.
+        // Flush before responding, so that a restarted daemon also knows about these claims.
         if !answers.is_empty() && self.shared.db.flush().await.is_ok() {
             claims.extend(answers);
         }
         claims
     }
 
-    /// The managers have said something new of claims.
+    /// Wakes the tasks that wait on claims. Call this when the managers send a claim update.
     pub(crate) fn heed_claims(&self) {
         self.shared.stir();
     }
 }
 
 impl Shared {
-    /// Wakes who tells the managers of claims, and who waits for verdicts.
+    /// Wakes the task that reports claims to the managers, and the tasks that wait for a decision.
     fn stir(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// The addresses of a container that have to be claimed. Those of a service are its own already.
+    /// Returns the container's static addresses that require a claim. A service's addresses are already reserved.
     fn wishes(&self, record: &Record) -> Vec<(NetworkId, IpAddr)> {
         let networks = self.executor.networks();
         let mut wishes = Vec::new();
@@ -81,7 +82,7 @@ impl Shared {
         wishes
     }
 
-    /// Brings the claims to what containers want that run or are about to.
+    /// Updates the claims to match the needs of containers that are running or about to run.
     fn renew_claims(&self, state: &mut State) {
         let State { entries, claims: Claims { said, joining }, .. } = state;
         joining.retain(|record| record.strong_count() > 0);
@@ -100,7 +101,7 @@ impl Shared {
         }
     }
 
-    /// Claims the addresses that a container is to be connected with.
+    /// Claims the static addresses in `spec` and waits until they are granted.
     pub(super) async fn claim_for(&self, id: ContainerId, spec: &AttachmentSpec) -> Result<Joining<'_>> {
         let networks = self.executor.networks();
         let mut record = self.state().get(id)?.record.clone();
@@ -113,13 +114,14 @@ impl Shared {
         Ok(joining)
     }
 
-    /// Waits until a container that starts has its addresses.
+    /// Waits until the static addresses of a starting container are granted.
     pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
         let (record, is_patient) = {
             let state = self.state();
             let entry = state.entries.get(&id).filter(|entry| !self.wishes(&entry.record).is_empty());
             let Some(entry) = entry else { return Ok(()) };
-            // What comes back with its machine may be there long before the managers, and nobody would start it again.
+            // After a reboot, a container may restart long before the managers are up. Keep waiting, because nothing
+            // would start it again.
             let comes_back = entry.record.spec.restart.condition != model::RestartCondition::No;
             (entry.record.clone(), comes_back && entry.machine.generation() > 1)
         };
@@ -132,7 +134,7 @@ impl Shared {
         let is_wanted = || self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.is_wanted());
         self.stir();
         while let Some((claim, verdict)) = self.ungranted(record) {
-            // Managers do not answer for a network that is not attachable.
+            // Managers never decide on claims for a network that is not attachable, so fail early.
             networks.resolve(&record.network, true)?;
             let is_taken = matches!(verdict, Some(ClaimVerdict::Taken(_)));
             if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
@@ -142,7 +144,7 @@ impl Shared {
                 deadline = Instant::now() + Duration::from_secs(1);
                 continue;
             }
-            // Who tries again is to have a verdict of its own.
+            // Drop the claim, so that a retry gets a new ticket and a fresh decision.
             self.state().claims.said.retain(|said| *said != claim);
             let why = match verdict {
                 Some(ClaimVerdict::Taken(holder)) => format!("belongs to {holder}: choose another one"),
@@ -160,7 +162,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The first claim for a container that is not granted, with what the managers say of it.
+    /// Returns the container's first claim that is not granted, with the managers' decision if there is one.
     fn ungranted(&self, record: &Record) -> Option<(AddressClaim, Option<ClaimVerdict>)> {
         let mut state = self.state();
         self.renew_claims(&mut state);
@@ -171,7 +173,7 @@ impl Shared {
     }
 }
 
-/// The name of the container that has an address here.
+/// Returns the name of the container on this node that holds `address`.
 fn holder(state: &State, network: NetworkId, address: IpAddr) -> Option<String> {
     let mut records = state.entries.values().filter(|entry| entry.has_addresses()).map(|entry| &entry.record);
     let has_it =

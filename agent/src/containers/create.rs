@@ -1,4 +1,4 @@
-//! Making containers: what a request, an image and the node's rules add up to.
+//! Container creation: combines a request, an image and the node's defaults into a container record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ use crate::task::{Goal, Hooks, Machine, Policy, Saved};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random, signal};
 
-/// How often a generated name may clash.
+/// The number of generated names to try before falling back to a random hexadecimal name.
 const NAME_ATTEMPTS: u32 = 32;
 
 impl Shared {
@@ -99,7 +99,7 @@ impl Shared {
         Ok(Created { id, name: record.name, warnings })
     }
 
-    /// Gives a container its name, addresses and ports, and records it. On disk when this returns.
+    /// Assigns a container's name, addresses and ports, and stores its record. The record is on disk when this returns.
     async fn enter(
         &self,
         mut record: Record,
@@ -113,7 +113,7 @@ impl Shared {
             record.name = free_name(&state, name)?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
-                // Of a project's one-off container, links name services.
+                // In a project's one-off container, links refer to services, so do not resolve them to containers.
                 other if record.project().is_some() => self.executor.networks().canonical(other)?,
                 other => linked(&state, self.executor.networks().canonical(other)?)?,
             };
@@ -131,7 +131,7 @@ impl Shared {
         if let Err(error) = self.db.create_container(&record, &volumes).await {
             let mut state = self.state();
             state.entries.remove(&id);
-            // Another container may use one by now.
+            // Another container may have started using one of the new volumes.
             for name in made.iter().filter(|name| state.users_of_volume(name).next().is_none()) {
                 self.executor.volumes().forget(std::iter::once(name.as_str()));
                 self.db.delete_volume(name);
@@ -142,7 +142,7 @@ impl Shared {
         Ok(record)
     }
 
-    /// Notes which images are meant by those that are mounted.
+    /// Resolves the image of each image mount and stores its ID in the mount.
     pub async fn name_images(&self, mounts: &mut [model::Mount]) -> Result<()> {
         for mount in mounts {
             if let MountSource::Image { image, id: id @ None, .. } = &mut mount.source {
@@ -152,8 +152,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Records the container of a task; its image and networks are looked for when it is prepared, so that what is missing
-    /// rejects the task.
+    /// Creates the container record for a task. The image and networks are looked up later, during preparation, so that
+    /// a missing image or network rejects the task.
     pub fn create_for_task(self: &Arc<Self>, task: &Task, goal: Goal) -> Result<()> {
         let id = ContainerId::from_random(random::bits256()?);
         let mut spec = task.spec.container.clone();
@@ -169,7 +169,7 @@ impl Shared {
             auto_remove: false,
             publish_all: false,
             volumes_from: inherit::sources(&task.spec.container.mounts),
-            // Docker Compose says so of what it starts.
+            // Docker Compose sets these flags on the containers that it starts.
             maker: Maker { stdout: true, stderr: true, ..Maker::default() },
             task: Some(TaskRef::of(task)),
             image_id: String::new(),
@@ -200,13 +200,14 @@ impl Shared {
     }
 }
 
-/// The label of containers that are a RUN of a build: no list shows them, and the next daemon removes those that it finds.
+/// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
+/// leftover ones at startup.
 pub const BUILD_LABEL: &str = "io.orca.build";
 
-/// Refuses the label that makes a container a build's: such a container would go with the daemon.
+/// Rejects the reserved build label, because a container with that label would be removed when the daemon restarts.
 ///
 /// # Errors
-/// Naming it.
+/// Returns [`Error::Spec`] with the label as its value.
 pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
     match labels.get(BUILD_LABEL) {
         None => Ok(()),
@@ -217,8 +218,8 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
     }
 }
 
-/// Adds what the image says: id, args, labels, volumes; returns the policy that follows, and the names of volumes that are new.
-/// Those that are `doomed` are not taken over.
+/// Fills in the record's image ID, arguments, labels and volumes from the image. Returns the container's policy and the
+/// names of newly created volumes. Volumes in `pending_removal` are not reused.
 pub fn complete(
     record: &mut Record,
     image: &Image,
@@ -231,7 +232,7 @@ pub fn complete(
     Ok((policy, made))
 }
 
-/// The same without volumes.
+/// Fills in the record's image ID, arguments and labels from the image, and returns the container's policy.
 fn take_over(record: &mut Record, image: &Image) -> Result<Policy> {
     let run = &image.config.config;
     record.image_id = image.id.to_string();
@@ -242,8 +243,10 @@ fn take_over(record: &mut Record, image: &Image) -> Result<Policy> {
     policy(record, Some(run))
 }
 
-/// The volumes that a container is to have, by where they are mounted. Anonymous ones are found once, and kept: a task's container
-/// takes over those that the one before it in its slot has left.
+/// Returns the volumes that a container needs, each with its mount target.
+///
+/// An anonymous volume is chosen once and then stays in the record. A task's container reuses the anonymous volumes of
+/// its predecessor in the same slot.
 fn volumes_of(
     record: &Record,
     run: &RunConfig,
@@ -282,8 +285,9 @@ fn volumes_of(
     Ok(wanted)
 }
 
-/// Makes those that are missing, all or none; also returns the names of the new ones. The containers' map is to be held until the
-/// container is among their users.
+/// Creates all missing volumes, or none if one fails. Also returns the names of the new volumes.
+///
+/// The caller must hold the container state lock until the container is registered as a user of the volumes.
 fn make_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Result<(Vec<VolumeUse>, Vec<String>)> {
     let (mut uses, mut made) = (Vec::new(), Vec::new());
     for (target, volume) in wanted {
@@ -301,13 +305,13 @@ fn make_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Resul
     Ok((uses, made))
 }
 
-/// The volumes that are to go with a container that is being removed.
+/// Returns the volumes of containers that are being removed together with their volumes.
 pub fn doomed_volumes(state: &State) -> BTreeSet<String> {
     let doomed = state.entries.with(&Mark::Doomed);
     doomed.flat_map(|entry| &entry.record.volumes).map(|volume| volume.name.clone()).collect()
 }
 
-/// How a container is restarted, ended and probed.
+/// Builds a container's restart, stop and health check policy.
 pub fn policy(record: &Record, image: Option<&RunConfig>) -> Result<Policy> {
     let spec = &record.spec;
     let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
@@ -324,7 +328,7 @@ pub fn policy(record: &Record, image: Option<&RunConfig>) -> Result<Policy> {
     })
 }
 
-/// An image's health check in the model's words.
+/// Converts an image's health check to the model type.
 fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
     // The minimum that Docker and the Dockerfile parser accept. A hand-made config bypasses both.
     const SHORTEST: std::time::Duration = std::time::Duration::from_millis(1);
@@ -346,7 +350,7 @@ fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
     }
 }
 
-/// `80` as `80/tcp`.
+/// Appends `/tcp` to a port that has no protocol.
 fn with_protocol(port: &str) -> String {
     if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
@@ -362,10 +366,11 @@ fn exposed(text: &str) -> Option<(u16, Protocol)> {
     Some((number.parse().ok().filter(|number| *number > 0)?, protocol))
 }
 
-/// The longest name of a host that Linux takes (sethostname(2)), in bytes.
+/// The maximum hostname length on Linux, in bytes (sethostname(2)).
 const HOST_NAME_MAX: usize = 64;
 
-/// What the kernel would refuse only when the container starts, in its own words.
+/// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
+/// kernel error.
 fn check_words(spec: &ContainerSpec) -> Result<()> {
     let names = [("hostname", &spec.hostname), ("domainname", &spec.domainname)];
     let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
@@ -392,11 +397,11 @@ fn check_exposed(spec: &ContainerSpec) -> Result<()> {
     }
 }
 
-/// Adds what is exposed and not published yet.
+/// Adds every exposed port that is not yet published to `ports`.
 fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
     for (target, protocol) in all.iter().filter_map(|text| exposed(text)) {
         if check_port_count(ports.len()).is_err() {
-            // They are refused; how many more there are matters no more.
+            // The caller rejects this many ports, so there is no need to add more.
             return;
         }
         if !ports.iter().any(|port| port.target == target && port.protocol == protocol) {
@@ -406,7 +411,7 @@ fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
     }
 }
 
-/// What belongs to the network namespace is its owner's to say.
+/// Rejects hostname, extra hosts and DNS settings on a container that shares another container's network namespace.
 fn check_shared(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
     if !network.is_shared() {
         return Ok(());
@@ -451,8 +456,8 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     }
 }
 
-/// Refuses a published address that leads to nowhere: of a family that the container has no address of. TCP and UDP on
-/// IPv6 are relayed to IPv4.
+/// Rejects a port that is published on an address family in which the container has no address. TCP and UDP on IPv6 are
+/// allowed, because they are proxied to IPv4.
 fn check_families(record: &Record) -> Result<()> {
     let has = |v4: bool| record.attachments.iter().flat_map(|on| &on.addresses).any(|address| address.is_ipv4() == v4);
     let leads_nowhere = |port: &&PortSpec| match port.host_ip {
@@ -470,10 +475,10 @@ fn check_families(record: &Record) -> Result<()> {
     }
 }
 
-/// Links by the ids of the containers that they lead to, so that they outlive a change of names.
+/// Replaces the container names in links with IDs, so that links survive a rename.
 ///
 /// # Errors
-/// [`Error::NoSuchContainer`], [`Error::AmbiguousContainer`].
+/// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
 pub fn linked(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
     if let NetworkMode::Networks(specs) = &mut network {
         for name in specs.iter_mut().flat_map(|spec| spec.links.values_mut()) {

@@ -1,4 +1,4 @@
-//! Lets a container that is to end answer what it was asked.
+//! Connection draining: lets a stopping container finish its in-flight requests.
 
 use std::time::Duration;
 
@@ -8,20 +8,20 @@ use net::netlink::{Connection, Connections};
 use super::{Record, Shared};
 use crate::task::{Drain, Goal};
 
-/// Between two looks at connections that are waited for.
+/// The interval at which open connections are polled.
 const LOOK: Duration = Duration::from_millis(10);
-/// When this node's balancers have let a container go, other nodes' have so much later.
+/// The extra time that other nodes get to remove a container from their load balancers, after this node has done so.
 const OTHERS: Duration = Duration::from_secs(1);
 
 impl Record {
-    /// Whether its connections are drained before it is told to end.
+    /// Returns whether the container's connections are drained before it receives its stop signal.
     pub fn drains(&self) -> bool {
         self.task.is_some() && matches!(self.network, NetworkMode::Networks(_))
     }
 }
 
 impl Shared {
-    /// Before the stop signal: waits until the container has answered what it was asked.
+    /// Waits until the container has responded to its in-flight requests. Called before the stop signal is sent.
     pub(super) async fn drain(&self, record: &Record) {
         if self.ails(record.id) {
             self.leave_balancers(record).await;
@@ -31,7 +31,8 @@ impl Shared {
         self.wait_for_connections(record, record.life.generation, answered).await;
     }
 
-    /// After its end: waits until the other sides have what it sent last, which would go with its network.
+    /// Waits until peers have received the last data that an exited container sent. Removing its network earlier would
+    /// discard that data.
     pub(super) async fn deliver(&self, id: ContainerId, generation: u64) {
         let Some(record) = self.record(id) else { return };
         let delivered = |found: &[Connection]| !found.iter().any(|connection| connection.pending && !connection.open);
@@ -42,8 +43,11 @@ impl Shared {
         self.state().entries.get(&id).is_some_and(|entry| entry.machine.ails())
     }
 
-    /// Managers tell a task to end when no balancer leads to it any more. One that ends as its health check fails has told them, and
-    /// waits until they have told the nodes; as long as the machine waits for it at most.
+    /// Waits until the load balancers stop routing to a task that is being stopped because it is unhealthy.
+    ///
+    /// Managers normally stop a task only after it has left all load balancers. An unhealthy task is stopped by the
+    /// agent, so it must wait until the managers have passed its health on to the nodes. The state machine limits how
+    /// long this takes.
     async fn leave_balancers(&self, record: &Record) {
         let Some(owner) = record.task else { return };
         let is_led_to = || {
@@ -60,8 +64,8 @@ impl Shared {
         tokio::time::sleep(OTHERS).await;
     }
 
-    /// Waits as long as the grace period at most. A container that a user stops or restarts is still in the balancers, and is not
-    /// waited for.
+    /// Polls the container's connections until `done` returns true or the grace period expires. Returns immediately if
+    /// a user stops or restarts the container, because load balancers still route to it.
     async fn wait_for_connections(
         &self,
         record: &Record,
@@ -84,7 +88,7 @@ impl Shared {
         let over = async {
             loop {
                 let look = move || (connections.look(), connections);
-                // What the kernel does not tell is not waited for.
+                // Do not wait if the kernel cannot report the connections.
                 let Ok((Ok(found), same)) = tokio::task::spawn_blocking(look).await else { return };
                 if done(&found) {
                     return;

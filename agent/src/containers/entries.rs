@@ -1,4 +1,4 @@
-//! The node's containers by id, and by what is asked with every change of one: the answers do not take a look at each of the others.
+//! The node's containers, keyed by ID. A secondary index answers frequent queries without scanning all containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,32 +12,33 @@ use crate::bundle;
 use crate::network::Held;
 use crate::task::Goal;
 
-/// Is read as a map, and changed only by its own methods: no caller can forget the index.
+/// An indexed map of containers. It derefs to a read-only map, and all changes go through its methods, so the index
+/// cannot become stale.
 #[derive(Debug, Default)]
 pub struct Entries {
     all: BTreeMap<ContainerId, Entry>,
-    /// Of all but the one that is lent.
+    /// The index keys of all containers except the one that is checked out.
     index: BTreeSet<(Mark, Option<ContainerId>)>,
-    /// The last one that was given out to be changed: it is looked at itself.
+    /// The container that was last borrowed mutably. It is missing from the index, so queries examine it directly.
     lent: Option<ContainerId>,
 }
 
-/// What a container is found by.
+/// A key under which a container is indexed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
-    /// It has this address, or only keeps it in mind. First in order.
+    /// The container has this address, either in use or only remembered. This variant must sort first.
     Address { network: NetworkId, address: IpAddr, used: bool },
-    /// It wants a tick then.
+    /// The container's state machine needs a tick at this time.
     Deadline(Duration),
-    /// It has this name.
+    /// The container has this name.
     Name(String),
-    /// It is a task's.
+    /// The container belongs to a task.
     Task,
-    /// It is in another one's network or IPC namespace.
+    /// The container joins another container's network or IPC namespace.
     Sharer,
-    /// One of its addresses is chosen.
+    /// The container has a static IP address.
     Chooser,
-    /// It is to be removed with its volumes.
+    /// The container is being removed together with its volumes.
     Doomed,
 }
 
@@ -81,7 +82,7 @@ impl Entries {
         self.all.get_mut(id)
     }
 
-    /// Takes one out of the index, and the one before back in as it is now.
+    /// Takes container `id` out of the index, and re-indexes the container that was checked out before.
     fn lend(&mut self, id: ContainerId) {
         if self.lent == Some(id) {
             return;
@@ -103,12 +104,12 @@ impl Entries {
         self.lent_entry().map(marks).unwrap_or_default()
     }
 
-    /// The index from this mark on: `None` comes before every id.
+    /// Iterates over the index, starting at `first`. `None` sorts before every ID.
     fn onwards(&self, first: &Mark) -> impl Iterator<Item = (&Mark, ContainerId)> {
         self.index.range((first.clone(), None)..).filter_map(|(mark, id)| Some((mark, (*id)?)))
     }
 
-    /// Those with a mark from `first` to `last`, in the order of their ids.
+    /// Returns the containers that have a key from `first` to `last` inclusive, sorted by ID.
     fn between(&self, first: &Mark, last: &Mark) -> Vec<ContainerId> {
         let known = self.onwards(first).take_while(|(mark, _)| *mark <= last).map(|(_, id)| id);
         let lent = self.lent.filter(|_| self.lent_marks().iter().any(|mark| (first..=last).contains(&mark)));
@@ -117,23 +118,23 @@ impl Entries {
         ids
     }
 
-    /// Those with this mark, in the order of their ids.
+    /// Returns the containers that have the given index key, sorted by ID.
     pub fn with(&self, mark: &Mark) -> impl Iterator<Item = &Entry> + use<'_> {
         self.between(mark, mark).into_iter().filter_map(|id| self.all.get(&id))
     }
 
-    /// When the next container wants a tick.
+    /// Returns the earliest time at which a container needs a tick.
     pub fn deadline(&self) -> Option<Duration> {
         let first = self.onwards(&Mark::Deadline(Duration::ZERO)).next().and_then(|(_, id)| self.all.get(&id));
         first.into_iter().chain(self.lent_entry()).filter_map(|entry| entry.machine.deadline()).min()
     }
 
-    /// Who wants a tick now.
+    /// Returns the containers that need a tick at `now`.
     pub fn due(&self, now: Duration) -> Vec<ContainerId> {
         self.between(&Mark::Deadline(Duration::ZERO), &Mark::Deadline(now))
     }
 
-    /// The addresses of all containers but one.
+    /// Returns the addresses of all containers other than `except`.
     pub fn held_addresses(&self, but: ContainerId) -> Held {
         let mut held = Held { has_own: self.all.get(&but).is_some_and(Entry::has_addresses), ..Held::default() };
         let mut note = |mark: &Mark, id| match *mark {

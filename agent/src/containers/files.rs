@@ -1,4 +1,4 @@
-//! A container's files, for whoever copies, compares or exports them.
+//! Access to a container's files for `cp`, `diff`, `export` and `commit`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,32 +10,32 @@ use super::{Containers, Record};
 use crate::files::{Order, Output, Process, Site, Task};
 use crate::{Error, Result, shim_client};
 
-/// Which of a container's files a task is about.
+/// The view of a container's files that an operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// As the container sees them, volumes included, to be read.
+    /// Read access to the files as the container sees them, including volumes.
     Seen,
-    /// The same, to be written.
+    /// Write access to the files as the container sees them, including volumes.
     Written,
-    /// Without what is mounted there.
+    /// The container's root filesystem without any mounts.
     Own,
-    /// The container's own layer and the image's, each for itself.
+    /// The container's writable layer and the image layers, as separate directories.
     Layers,
 }
 
-/// A task at work on a container's files.
+/// A running operation on a container's files.
 pub struct FileTask {
-    /// Its process.
+    /// The helper process.
     pub process: Process,
-    /// What it writes.
+    /// The helper's standard output.
     pub output: Output,
-    /// Keeps the container from starting while its layer is written to.
+    /// Prevents the container from starting while its writable layer is modified.
     pub alone: Option<OwnedMutexGuard<()>>,
-    /// Keeps its volumes mounted.
+    /// Keeps the container's volumes mounted.
     pub hold: Hold,
 }
 
-/// Lets go of the mounts of volumes when it is dropped.
+/// Releases volume mounts when dropped.
 pub struct Hold {
     executor: Arc<crate::executor::Executor>,
     holder: String,
@@ -44,7 +44,7 @@ pub struct Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         let (executor, holder) = (self.executor.clone(), std::mem::take(&mut self.holder));
-        // A thread that may wait: a file system on a network can.
+        // Use a dedicated thread, because unmounting a network filesystem can block.
         let release = move || executor.volumes().held().release(&holder);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
             tracing::warn!(%error, "volumes stay mounted until the daemon starts again");
@@ -53,15 +53,15 @@ impl Drop for Hold {
 }
 
 impl Containers {
-    /// Starts a task on a container's files.
+    /// Starts an operation on a container's files.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`]; why the files can't be come by.
+    /// Returns [`Error::NoSuchContainer`]. Also fails if the container's files cannot be accessed.
     pub async fn files(&self, id: ContainerId, reach: Reach, task: Task) -> Result<FileTask> {
         let executor = &self.shared.executor;
         let mut alone = None;
         if reach == Reach::Written && self.pid(id).is_none() {
-            // Whoever is starting it now is waited for; who wants to start it later waits.
+            // Wait for any start in progress, and block later starts.
             alone = Some(executor.exclusive(id).lock_owned().await);
         }
         let record = self.shared.state().get(id)?.record.clone();
@@ -91,19 +91,21 @@ impl Containers {
         }
     }
 
-    /// The record of a container, for those who make images of it.
+    /// Returns a container's record, for example to commit it as an image.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`].
+    /// Returns [`Error::NoSuchContainer`].
     pub fn record(&self, id: ContainerId) -> Result<Record> {
         Ok(self.shared.state().get(id)?.record.clone())
     }
 
-    /// Freezes a container that runs for the time of `work`, and thaws it whatever becomes of that. One that is frozen already
-    /// stays so. If the daemon ends meanwhile, the next one thaws it.
+    /// Runs `work` while the container is paused, and unpauses it afterwards even if `work` fails.
+    ///
+    /// A container that is already paused stays paused. If the daemon exits in between, the next daemon unpauses the
+    /// container.
     ///
     /// # Errors
-    /// If it can't be frozen; whatever `work` fails with.
+    /// Fails if the container cannot be paused or if `work` fails.
     pub async fn frozen<T>(&self, id: ContainerId, work: impl Future<Output = Result<T>>) -> Result<T> {
         let bundle = self.bundle(id);
         let running = self.pid(id).is_some();
@@ -117,7 +119,7 @@ impl Containers {
         done
     }
 
-    /// Thaws a container that an earlier daemon has frozen for a moment and not thawed; whether it did.
+    /// Unpauses a container that the previous daemon paused temporarily and did not unpause. Returns whether it did so.
     pub(super) async fn thaw_left_frozen(&self, id: ContainerId) -> bool {
         let bundle = self.bundle(id);
         if !bundle.join(MARKER).exists() {
@@ -131,10 +133,10 @@ impl Containers {
     }
 }
 
-/// Says in a bundle that the container is frozen only for a moment.
+/// The name of the file in a bundle that marks the container as only temporarily paused.
 const MARKER: &str = "frozen-for-commit";
 
-/// Thaws when it is told to, or when whoever wanted the container frozen is gone.
+/// Unpauses a container on request, or when the guard is dropped.
 struct Thaw {
     bundle: PathBuf,
     armed: bool,
@@ -146,7 +148,7 @@ impl Thaw {
         std::fs::write(&marker, "").map_err(Error::io("write", &marker))?;
         let mut thaw = Self { bundle, armed: true };
         let frozen = shim_client::pause(&thaw.bundle).await;
-        // It is not frozen then, or a user has just paused it: that lasts.
+        // The container was not paused, or a user has just paused it. A user's pause must not be undone.
         if let Err(shim_client::ShimClientError::Refused(_)) = &frozen {
             thaw.armed = false;
             let _ = std::fs::remove_file(&marker);
@@ -157,14 +159,14 @@ impl Thaw {
 
     async fn now(mut self) -> Result<()> {
         let thawed = Self::thaw(&self.bundle).await;
-        // Not before: who is cut off here has not thawed it.
+        // Disarm only now, so that `drop` still unpauses if this future is cancelled.
         self.armed = false;
         thawed
     }
 
     async fn thaw(bundle: &std::path::Path) -> Result<()> {
         let thawed = match shim_client::resume(bundle).await {
-            // It has ended, or somebody has thawed it.
+            // The container has exited or is already unpaused.
             Err(shim_client::ShimClientError::NotRunning { .. } | shim_client::ShimClientError::Refused(_)) => Ok(()),
             done => done.map_err(Error::from),
         };
@@ -195,7 +197,7 @@ mod tests {
     async fn a_thaw_that_is_cut_off_is_done_all_the_same() {
         let shim = shim();
         let thaw = Thaw { bundle: shim.bundle.clone(), armed: true };
-        // It answers nobody.
+        // The fake shim never responds.
         let _first = tokio::select! {
             _ = thaw.now() => panic!("it was not thawed"),
             first = shim.accept() => first,

@@ -1,4 +1,5 @@
-//! Runs a container's hooks: commands beside its own, after its start and before its stop signal.
+//! Runs a container's lifecycle hooks: commands that execute in the container after it starts and before it receives
+//! its stop signal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use crate::shim_client::{self, ShimClientError};
 use crate::task::{Event, HookEnd, Turn};
 use crate::{Error, Result, random};
 
-/// Code of a process that SIGKILL has ended.
+/// The exit code of a process killed by `SIGKILL`.
 const KILLED: u8 = 137;
 
 impl Shared {
-    /// Runs one hook to its end, and says so.
+    /// Runs one hook to completion and reports the result to the state machine.
     pub async fn hook(self: Arc<Self>, id: ContainerId, turn: Turn, index: u32, thaw: bool) {
         let Some(record) = self.record(id) else { return };
         let generation = record.life.generation;
@@ -62,7 +63,8 @@ impl Shared {
         self.state().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_limit(turn))
     }
 
-    /// The next daemon runs anew what this one leaves unfinished, so the process must not outlive the connection.
+    /// Executes a hook and returns its exit code and output. The process is killed on disconnect, because the next
+    /// daemon reruns unfinished hooks.
     async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
         let exec = ContainerId::from_random(random::bits256()?).to_string();
         let command = hook.command.join(" ");

@@ -1,4 +1,5 @@
-//! Mounts that a container takes over from another (`--volumes-from`). Decides; what it decides is kept in the record.
+//! Resolves `--volumes-from`: the mounts that a container inherits from other containers. The result is stored in the
+//! container's record.
 
 use model::{ContainerId, Mount, MountSource, VolumeSpec};
 
@@ -6,16 +7,18 @@ use super::record::{Record, VolumeUse};
 use super::state::State;
 use crate::{Error, Result};
 
-/// The mounts of `record` with those of other containers in the place of [`MountSource::VolumesOf`]. A mount of its own, or an
-/// earlier one, counts at the same target. Also the anonymous volumes among them that go with the last container that has them, as in Docker:
-/// those of services are handed on in turn.
+/// Returns the mounts of `record`, with each [`MountSource::VolumesOf`] replaced by the mounts of the container that it
+/// names. If targets conflict, the container's own mount or the earlier mount wins.
+///
+/// Also returns the inherited anonymous volumes that, as in Docker, are removed with the last container that uses them.
+/// A service's anonymous volumes are excluded, because they pass to the next container in the slot.
 ///
 /// # Errors
-/// [`Error::NoSuchContainer`].
+/// Returns [`Error::NoSuchContainer`].
 pub fn mounts(state: &State, record: &Record) -> Result<(Vec<Mount>, Vec<VolumeUse>)> {
     let is_inherited = |mount: &&Mount| matches!(mount.source, MountSource::VolumesOf { .. });
     let mut mounts: Vec<Mount> = record.spec.mounts.iter().filter(|mount| !is_inherited(mount)).cloned().collect();
-    // As Docker shows them.
+    // Strip trailing slashes, as Docker does.
     mounts.iter_mut().for_each(|mount| mount.target.truncate(mount.target.trim_end_matches('/').len().max(1)));
     let mut anonymous = Vec::new();
     for mount in record.spec.mounts.iter().filter(is_inherited) {
@@ -35,7 +38,7 @@ pub fn mounts(state: &State, record: &Record) -> Result<(Vec<Mount>, Vec<VolumeU
     Ok((mounts, anonymous))
 }
 
-/// The containers whose mounts are taken over, as Docker writes them: `CONTAINER[:ro]`.
+/// Returns the containers whose mounts are inherited, in Docker's format `CONTAINER[:ro]`.
 pub fn sources(mounts: &[Mount]) -> Vec<String> {
     let source = |mount: &Mount| match &mount.source {
         MountSource::VolumesOf { container } => {
@@ -53,7 +56,7 @@ fn find(state: &State, record: &Record, container: &str) -> Result<ContainerId> 
     newest.map(|other| other.id).ok_or_else(|| Error::NoSuchContainer(format!("one of service {service}")))
 }
 
-/// What of a container's mounts others can have: volumes, binds and images.
+/// Returns the mounts that other containers can inherit: volumes, bind mounts and image mounts.
 fn lasting(record: &Record) -> Vec<Mount> {
     let named = |name: &str, no_copy: bool, subpath: Option<String>| MountSource::Volume {
         name: Some(name.to_owned()),
@@ -85,7 +88,7 @@ fn lasting(record: &Record) -> Vec<Mount> {
     found
 }
 
-/// What the user should know of these mounts.
+/// Returns warnings about mount options that have no effect on this node.
 pub fn warnings(mounts: &[Mount], has_selinux: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     for mount in mounts {

@@ -1,7 +1,8 @@
-//! The node's containers: what callers can do with them.
+//! Container management: the operations that callers can perform on the node's containers.
 //!
-//! [`Containers`] is a handle. Behind it a map of records and [`Machine`](crate::task::Machine)s; every request is an
-//! event for one machine, whose actions run as tasks of their own ([`perform`]) and come back as events.
+//! [`Containers`] is a handle to a map of container records and their state machines
+//! ([`Machine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions run
+//! as separate async tasks ([`perform`]) and report back as events.
 
 mod claims;
 mod create;
@@ -52,60 +53,55 @@ pub use wait::{WaitCondition, Waited};
 
 use state::State;
 
-/// Events that a slow subscriber may be behind before it misses some.
+/// The number of events that a slow subscriber can lag behind before it loses some.
 const EVENT_BACKLOG: usize = 1024;
 
-/// The node's containers.
+/// A cloneable handle that manages all containers on the node.
 #[derive(Clone)]
 pub struct Containers {
     shared: Arc<Shared>,
 }
 
-/// What to create.
+/// A request to create a container.
 #[derive(Debug, Clone, Default)]
 pub struct CreateContainer {
-    /// Its name; `None`: a generated one.
+    /// The container name, or `None` to generate a name.
     pub name: Option<String>,
-    /// What it is made from.
     pub spec: ContainerSpec,
-    /// How it is connected.
     pub network: NetworkMode,
-    /// Its published ports.
+    /// The ports to publish.
     pub ports: Vec<PortSpec>,
-    /// Remove it when it ends.
+    /// Whether to remove the container when it exits.
     pub auto_remove: bool,
-    /// Publish the ports that the image exposes too.
+    /// Whether to also publish all exposed ports.
     pub publish_all: bool,
-    /// What the client that makes it does beside.
+    /// The streams that the creating client attaches to, and its container ID file.
     pub maker: Maker,
-    /// Whose it is; `None`: standalone.
+    /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
-    /// What its secrets and configs hold, unless managers send that.
+    /// The payloads of the container's secrets and configs. Empty if managers send them.
     pub contents: Contents,
 }
 
-/// What was created.
+/// The result of creating a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
-    /// Its id.
     pub id: ContainerId,
-    /// Its name.
     pub name: String,
-    /// What the user should know.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }
 
-/// A container has changed in some way; look at it to see how.
+/// A notification that a container has changed. Inspect the container to get its new state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ContainerEvent {
-    /// Which.
     pub id: ContainerId,
-    /// It is gone.
+    /// Whether the container was removed.
     pub removed: bool,
 }
 
-/// Called with the bundle directory between the making of a container and its start, so that an attached client misses
-/// none of its output.
+/// A callback that receives the bundle directory after a container is created and before it starts, so that an
+/// attaching client misses no output.
 type AttachHook = Box<dyn FnOnce(PathBuf) -> BoxFuture<'static, Result<()>> + Send>;
 
 pub(crate) struct Shared {
@@ -113,29 +109,29 @@ pub(crate) struct Shared {
     db: Db,
     executor: Arc<Executor>,
     events: broadcast::Sender<ContainerEvent>,
-    /// What users are told of.
+    /// The user-visible event log (`orca events`).
     notices: Arc<Events>,
-    /// Counts changes of any container or volume.
+    /// A counter that increases whenever a container or volume changes.
     changes: watch::Sender<u64>,
-    /// Deadlines have changed.
+    /// Wakes the timer when deadlines have changed.
     wake: Notify,
     hooks: Mutex<BTreeMap<ContainerId, AttachHook>>,
-    /// The node is being reset: nothing new is made.
+    /// Set while the node is being reset, to prevent new containers from being created.
     closed: AtomicBool,
-    /// Actions under way.
+    /// The actions in progress.
     work: Mutex<JoinSet<()>>,
-    /// Which directories that last from build to build are in use.
+    /// Locks for the build cache directories, which persist across builds.
     build_caches: Locks,
-    /// Whether what must not run twice may run here.
+    /// The lease that allows singleton tasks to run on this node.
     lease: Lease,
 }
 
-/// Locks by name.
+/// A set of async locks, keyed by name.
 #[derive(Default)]
 pub struct Locks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
 impl Locks {
-    /// The lock of this name.
+    /// Returns the lock for `name`, creating it if necessary.
     pub fn of(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
@@ -148,7 +144,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs an action beside the others, until it ends or the agent does.
+    /// Runs `action` concurrently until it completes or the agent shuts down.
     fn spawn(&self, action: impl Future<Output = ()> + Send + 'static) {
         let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
         while work.try_join_next().is_some() {}
@@ -161,7 +157,7 @@ impl Shared {
 }
 
 impl Containers {
-    /// The containers of these records, at rest; [`recover`](Self::recover) finds out what they do.
+    /// Creates an empty container manager. Call [`recover`](Self::recover) to load the persisted containers.
     pub(crate) fn new(db: Db, executor: Arc<Executor>, notices: Arc<Events>) -> Self {
         let shared = Arc::new(Shared {
             lease: Lease::of(executor.paths().lease()),
@@ -180,15 +176,16 @@ impl Containers {
         Self { shared }
     }
 
-    /// Makes nothing new from now on, whatever managers and users want: for a reset.
+    /// Stops accepting new containers, from both managers and users. Called when the node is reset.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);
     }
 
-    /// Makes a container; nothing of it runs yet. On disk when this returns.
+    /// Creates a container without starting it. The container's record is on disk when this returns.
     ///
     /// # Errors
-    /// [`Error::NameInUse`], [`Error::Name`], a missing image or network, what the spec asks for in vain.
+    /// Returns [`Error::NameInUse`] or [`Error::Name`] for an unusable name. Also fails if the image or a network is
+    /// missing, or if the spec is invalid.
     pub async fn create(&self, request: CreateContainer) -> Result<Created> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(Error::BeingReset);
@@ -196,10 +193,10 @@ impl Containers {
         self.shared.clone().create(request).await
     }
 
-    /// Starts a container and waits until its process runs. One that runs already is left alone.
+    /// Starts a container and waits until its process is running. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`Error::Start`] with Docker's exit code for the reason.
+    /// Returns [`Error::Start`], which carries Docker's exit code for the failure.
     pub async fn start(&self, id: ContainerId) -> Result<()> {
         let progress = {
             let state = self.shared.state();
@@ -221,11 +218,11 @@ impl Containers {
         wait::started(progress, &before).await
     }
 
-    /// As [`start`](Self::start), with `attach` called (with the bundle directory, whose shim answers) before the process
-    /// runs.
+    /// Starts a container like [`start`](Self::start), but calls `attach` before the process runs. `attach` receives
+    /// the bundle directory, where the shim is already listening.
     ///
     /// # Errors
-    /// As [`start`](Self::start), or what `attach` returned; the process does not run then.
+    /// Fails like [`start`](Self::start). If `attach` fails, its error is returned and the process does not run.
     pub async fn start_attached<F, Fut>(&self, id: ContainerId, attach: F) -> Result<()>
     where
         F: FnOnce(PathBuf) -> Fut + Send + 'static,
@@ -237,11 +234,13 @@ impl Containers {
         done
     }
 
-    /// Ends a container: its stop signal (or `signal`), and SIGKILL after its grace period (or `timeout`). Returns when
-    /// it has ended; one that does not run is only marked as stopped.
+    /// Stops a container and waits until it has exited.
+    ///
+    /// Sends `signal` (default: the container's stop signal), then `SIGKILL` after `timeout` (default: its grace
+    /// period). A container that is not running is only marked as stopped.
     ///
     /// # Errors
-    /// [`Error::Signal`], [`Error::NoSuchContainer`].
+    /// Returns [`Error::Signal`] or [`Error::NoSuchContainer`].
     pub async fn stop(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = self.shared.state().get(id)?.progress.subscribe();
@@ -250,10 +249,10 @@ impl Containers {
         Ok(())
     }
 
-    /// Ends a container as [`stop`](Self::stop) does, and starts it.
+    /// Stops a container like [`stop`](Self::stop), then starts it again.
     ///
     /// # Errors
-    /// [`Error::Signal`], and as [`start`](Self::start).
+    /// Returns [`Error::Signal`], or any error of [`start`](Self::start).
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = {
@@ -271,10 +270,12 @@ impl Containers {
         Ok(())
     }
 
-    /// Removes a container, and with `volumes` its anonymous volumes. Returns when it is gone.
+    /// Removes a container and waits until the removal is complete. If `volumes` is true, also removes its anonymous
+    /// volumes.
     ///
     /// # Errors
-    /// [`Error::Running`] unless `force`; what could not be removed.
+    /// Returns [`Error::Running`] if the container is running and `force` is false. Also fails if its resources cannot
+    /// be removed.
     pub async fn remove(&self, id: ContainerId, force: bool, volumes: bool) -> Result<()> {
         let progress = {
             let state = self.shared.state();
@@ -290,67 +291,68 @@ impl Containers {
         self.shared.db.flush().await
     }
 
-    /// Waits for an end of the container.
+    /// Waits until the container meets `condition`.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`].
+    /// Returns [`Error::NoSuchContainer`].
     pub async fn wait(&self, id: ContainerId, condition: WaitCondition) -> Result<Waited> {
         let progress = self.shared.state().get(id)?.progress.subscribe();
         Ok(wait::until(progress, condition).await)
     }
 
-    /// All containers.
+    /// Returns a snapshot of all containers.
     pub fn list(&self) -> Vec<ContainerView> {
         let state = self.shared.state();
         state.entries.values().map(|entry| self.view(entry)).collect()
     }
 
-    /// One container.
+    /// Returns a snapshot of one container.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`].
+    /// Returns [`Error::NoSuchContainer`].
     pub fn get(&self, id: ContainerId) -> Result<ContainerView> {
         let state = self.shared.state();
         state.get(id).map(|entry| self.view(entry))
     }
 
-    /// The container that a name, an id or the beginning of an id means.
+    /// Resolves a container name, ID or ID prefix to a container ID.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`], [`Error::AmbiguousContainer`].
+    /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
     pub fn resolve(&self, text: &str) -> Result<ContainerId> {
         self.shared.state().resolve(text)
     }
 
-    /// Changes from now on.
+    /// Subscribes to future container changes.
     pub fn subscribe(&self) -> broadcast::Receiver<ContainerEvent> {
         self.shared.events.subscribe()
     }
 
-    /// The directory with the container's shim socket; see [`crate::shim_client`].
+    /// Returns the container's bundle directory, which contains the shim's socket. See [`crate::shim_client`].
     pub fn bundle(&self, id: ContainerId) -> PathBuf {
         self.shared.executor.paths().bundle(id)
     }
 
-    /// This program as containers may have it: a copy, which is made when one first needs it.
+    /// Returns the path of a copy of the Orca binary that can be mounted into containers. The copy is created on first
+    /// use.
     ///
     /// # Errors
-    /// A full disk.
+    /// Fails if the copy cannot be written, for example because the disk is full.
     pub fn program(&self) -> Result<PathBuf> {
         Ok(crate::mounts::init(self.shared.executor.paths())?.source)
     }
 
-    /// What the container has written over its image.
+    /// Returns the directory of the container's writable layer.
     pub fn upper(&self, id: ContainerId) -> PathBuf {
         self.shared.executor.paths().upper(id)
     }
 
-    /// The container's current log file; older ones have `.1`, `.2`, … appended.
+    /// Returns the path of the container's current log file. Rotated files have the suffixes `.1`, `.2` and so on.
     pub fn log_path(&self, id: ContainerId) -> PathBuf {
         self.shared.executor.paths().log(id)
     }
 
-    /// Host process id of the container's first process while it runs.
+    /// Returns the host PID of the container's init process, or `None` if it is not running.
     pub fn pid(&self, id: ContainerId) -> Option<u32> {
         match self.shared.state().entries.get(&id)?.machine.stage() {
             Stage::Running { pid, .. } => Some(pid),
@@ -358,53 +360,53 @@ impl Containers {
         }
     }
 
-    /// Which directories that last from build to build are in use.
+    /// Returns the locks for the build cache directories, which persist across builds.
     pub fn build_caches(&self) -> &Locks {
         &self.shared.build_caches
     }
 
-    /// The node's images.
+    /// Returns the node's image store.
     pub fn images(&self) -> &Arc<image::Store> {
         self.shared.executor.images()
     }
 
-    /// What the node is like.
+    /// Returns information about the host.
     pub fn host(&self) -> &crate::bundle::Host {
         self.shared.executor.host()
     }
 
-    /// Where output goes that has no driver of its own.
+    /// Returns the log configuration for containers that do not specify a log driver.
     pub fn default_log(&self) -> &model::LogConfig {
         self.shared.executor.default_log()
     }
 
-    /// Programs that are runtimes, by name.
+    /// Returns the paths of the configured OCI runtimes, keyed by name.
     pub fn runtimes(&self) -> &BTreeMap<String, PathBuf> {
         self.shared.executor.runtimes()
     }
 
-    /// Where images come from that are not here.
+    /// Returns the registries and peer nodes from which missing images are pulled.
     pub fn sources(&self) -> &Arc<crate::neighbours::Sources> {
         self.shared.executor.sources()
     }
 
-    /// Who unpacks layers.
+    /// Returns the unpacker for image layers.
     pub fn unpacker(&self) -> &image::Unpacker {
         self.shared.executor.unpacker()
     }
 
-    /// The node's network.
+    /// Returns the node's network controller.
     pub fn networks(&self) -> &Arc<Networks> {
         self.shared.executor.networks()
     }
 
-    /// The node's volumes.
+    /// Returns the node's volumes.
     pub fn volumes(&self) -> &Volumes {
         self.shared.executor.volumes()
     }
 
-    /// A container of each image that is in use, to run or to mount; a running one if there is any. A container whose image was
-    /// not found yet uses none.
+    /// Returns one container for each image that a container runs or mounts, preferring running containers. A container
+    /// whose image is not resolved yet is not counted.
     pub fn image_users(&self) -> image::catalog::Users {
         let mut users = image::catalog::Users::new();
         for entry in self.shared.state().entries.values() {
@@ -423,7 +425,7 @@ impl Containers {
         users
     }
 
-    /// The containers that use a volume, or are about to take it over.
+    /// Returns the containers that use a volume or are about to inherit it from their predecessor in a slot.
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
         let owner = self.volumes().get(name).and_then(|volume| volume.owner);
         let state = self.shared.state();
@@ -436,10 +438,11 @@ impl Containers {
         state.entries.values().filter(|entry| uses(&entry.record)).map(|entry| entry.record.id).collect()
     }
 
-    /// Removes a volume that no container uses.
+    /// Removes an unused volume.
     ///
     /// # Errors
-    /// [`Error::VolumeInUse`], [`Error::NoSuchVolume`] unless `force`, [`Error::Io`].
+    /// Returns [`Error::VolumeInUse`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the volume does not exist
+    /// and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
         match self.shared.remove_volume(name, None).await {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),
@@ -450,10 +453,10 @@ impl Containers {
         self.shared.db.flush().await
     }
 
-    /// Makes a volume; one of that name is returned as it is.
+    /// Creates a volume. If a volume with that name exists, returns it unchanged.
     ///
     /// # Errors
-    /// [`Error::Name`], [`Error::Volume`] for driver options that aren't supported.
+    /// Returns [`Error::Name`] for an invalid name, or [`Error::Volume`] for unsupported driver options.
     pub async fn create_volume(
         &self,
         name: Option<String>,
@@ -471,27 +474,27 @@ impl Containers {
         Ok(record)
     }
 
-    /// Counts changes of any container or volume: for loops that look at all of them.
+    /// Returns a counter that increases whenever a container or volume changes, for loops that scan all of them.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
     }
 
-    /// What happens on this node.
+    /// Returns the node's event log.
     pub fn events(&self) -> &Events {
         &self.shared.notices
     }
 
-    /// Whether what must not run twice may run here.
+    /// Returns the lease that allows singleton tasks to run on this node.
     pub(crate) fn lease(&self) -> &Lease {
         &self.shared.lease
     }
 
-    /// What outlives the daemon.
+    /// Returns the agent's database.
     pub(crate) fn db(&self) -> &Db {
         &self.shared.db
     }
 
-    /// Cuts off what is under way, as the end of the daemon would: the next one goes on with it.
+    /// Aborts all actions in progress, as a daemon exit would. The next daemon resumes them.
     pub(crate) async fn abandon(&self) {
         let mut work = std::mem::take(&mut *self.shared.work.lock().unwrap_or_else(PoisonError::into_inner));
         work.shutdown().await;

@@ -1,4 +1,4 @@
-//! Names for standalone containers that their user has not named: an adjective and a sailor. Pure.
+//! Generates names for unnamed standalone containers from an adjective and a sailor's name. Pure.
 
 const ADJECTIVES: [&str; 32] = [
     "agile", "amber", "brave", "bright", "calm", "clever", "cosmic", "crisp", "daring", "eager", "fond", "gentle",
@@ -40,7 +40,8 @@ const SAILORS: [&str; 32] = [
     "zheng",
 ];
 
-/// A name from random bits; `attempt` counts from 0 and, as in Docker, adds a number once names have clashed.
+/// Generates a name from random bits. `attempt` counts from 0. As in Docker, a number is appended after repeated name
+/// collisions.
 pub fn generate(bits: u64, attempt: u32) -> String {
     let pick = |list: [&'static str; 32], bits: u64| list[usize::try_from(bits % 32).unwrap_or(0)];
     let (adjective, sailor) = (pick(ADJECTIVES, bits), pick(SAILORS, bits >> 8));

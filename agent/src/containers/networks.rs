@@ -1,4 +1,4 @@
-//! Networks of the node's own, and containers that join and leave them.
+//! Creates and removes local-scope networks, and connects containers to networks or disconnects them.
 
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
@@ -10,10 +10,10 @@ use crate::task::Stage;
 use crate::{Error, Result};
 
 impl Containers {
-    /// Makes a network; on disk when this returns.
+    /// Creates a local-scope network. The network is on disk when this returns.
     ///
     /// # Errors
-    /// As [`Networks::create`](crate::network::Networks::create).
+    /// See [`Networks::create`](crate::network::Networks::create).
     pub async fn create_network(&self, request: CreateNetwork) -> Result<LocalNetwork> {
         let network = self.shared.executor.networks().create(request)?;
         if let Err(error) = self.shared.db.create_network(&network).await {
@@ -24,10 +24,11 @@ impl Containers {
         Ok(network)
     }
 
-    /// Removes one of the node's own networks; its name.
+    /// Removes a local-scope network and returns its name.
     ///
     /// # Errors
-    /// [`Error::NoSuchNetwork`], [`Error::PredefinedNetwork`], [`Error::NetworkInUse`] while a running container is on it.
+    /// Returns [`Error::NoSuchNetwork`] or [`Error::PredefinedNetwork`]. Returns [`Error::NetworkInUse`] if a running
+    /// container is connected to the network.
     pub async fn remove_network(&self, text: &str) -> Result<String> {
         let view = self.shared.executor.networks().find(text)?;
         let name = view.network.name.clone();
@@ -43,10 +44,11 @@ impl Containers {
         Ok(name)
     }
 
-    /// Removes the node's own networks that no container is on, running or not, and that `wanted` picks; their names.
+    /// Removes the local-scope networks that match `wanted` and have no containers, running or stopped. Returns their
+    /// names.
     ///
     /// # Errors
-    /// [`Error::Database`].
+    /// Returns [`Error::Database`] if the change cannot be saved.
     pub async fn prune_networks(&self, wanted: impl Fn(&LocalNetwork) -> bool) -> Result<Vec<String>> {
         let mut removed = Vec::new();
         for view in self.shared.executor.networks().list() {
@@ -62,7 +64,8 @@ impl Containers {
         Ok(removed)
     }
 
-    /// The containers' map is held meanwhile, so that none joins.
+    /// Removes a network unless `users` reports containers on it. Holds the container state lock, so that no container
+    /// can connect in between.
     fn discard_unless(&self, view: &NetworkView, users: impl Fn(&State, &NetworkView) -> Vec<String>) -> Result<()> {
         let state = self.shared.state();
         let containers = users(&state, view);
@@ -75,10 +78,11 @@ impl Containers {
         Ok(())
     }
 
-    /// Adds a container to a network, at once if it runs.
+    /// Connects a container to a network. If the container is running, the change takes effect immediately.
     ///
     /// # Errors
-    /// [`Error::AlreadyConnected`], [`Error::NoSuchNetwork`], a lack of addresses; nothing has changed then.
+    /// Returns [`Error::AlreadyConnected`] or [`Error::NoSuchNetwork`], or fails if no address is available. Nothing is
+    /// changed on error.
     pub async fn connect_network(&self, id: ContainerId, spec: AttachmentSpec) -> Result<()> {
         let _claimed = self.shared.claim_for(id, &spec).await?;
         self.change_networks(id, |shared, state, record| {
@@ -103,14 +107,14 @@ impl Containers {
         .await
     }
 
-    /// Takes a container off a network, at once if it runs.
+    /// Disconnects a container from a network. If the container is running, the change takes effect immediately.
     ///
     /// # Errors
-    /// [`Error::NotConnected`].
+    /// Returns [`Error::NotConnected`].
     pub async fn disconnect_network(&self, id: ContainerId, network: &str) -> Result<()> {
         self.change_networks(id, |shared, _, record| {
             let networks = shared.executor.networks();
-            // One that is gone is still in the record, by its name.
+            // A deleted network may still be in the record, so fall back to the given name.
             let found = networks.find(network).ok().map(|view| view.network);
             let name = found.as_ref().map_or(network, |network| &network.name).to_owned();
             let mut specs = record.network.attachments().to_vec();
@@ -132,7 +136,8 @@ impl Containers {
         .await
     }
 
-    /// Changes a container's networks in its record and, if it runs, in the kernel and its files; all or nothing.
+    /// Applies a network change to a container's record and, if the container is running, to the kernel and its `/etc`
+    /// files. The record is rolled back if the kernel update fails.
     async fn change_networks(
         &self,
         id: ContainerId,
@@ -140,7 +145,7 @@ impl Containers {
     ) -> Result<()> {
         let shared = &self.shared;
         let networks = shared.executor.networks();
-        // Neither a start nor an end of it comes in between.
+        // Prevent the container from starting or exiting during the change.
         let lock = networks.lock(id);
         let _held = lock.lock().await;
         let (before, record) = {
@@ -181,7 +186,7 @@ impl Containers {
         Ok(())
     }
 
-    /// The containers that run on a network, with their addresses there.
+    /// Returns the running containers on a network, including their addresses.
     pub fn endpoints(&self, view: &NetworkView) -> Vec<super::ContainerView> {
         let on = |container: &super::ContainerView| {
             let is_up = crate::service::is_up(container);
@@ -192,7 +197,7 @@ impl Containers {
 }
 
 impl Shared {
-    /// An event of a network; an empty name is looked up.
+    /// Emits a network event. If `name` is empty, the network's name is looked up.
     fn tell_network(&self, action: &str, id: NetworkId, name: &str, container: Option<ContainerId>) {
         let name = match name {
             "" => self.executor.networks().describe(id).map(|network| network.name).unwrap_or_default(),
@@ -204,7 +209,7 @@ impl Shared {
     }
 }
 
-/// Gives each the device name that it has, so that none changes while the container runs.
+/// Stores each attachment's current interface name, so that no interface is renamed while the container runs.
 fn pin(specs: &mut [AttachmentSpec], names: Vec<String>) {
     for (spec, name) in specs.iter_mut().zip(names) {
         spec.interface_name.get_or_insert(name);

@@ -1,4 +1,4 @@
-//! Containers whose namespaces another one shares.
+//! Containers that join another container's network, IPC or PID namespace.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,25 +15,26 @@ use crate::bundle::{self, Peer, Peers};
 use crate::task::{Event, Stage, StopOptions};
 use crate::{Error, Result};
 
-/// How long a task's container waits for those whose namespaces it shares.
+/// How long a task's container waits for the containers whose namespaces it joins.
 const OWNER_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A run: its first process, and when it began.
+/// Identifies one run of a container by its init PID and start time.
 pub type Run = (u32, Timestamp);
 
-/// A run that shares a namespace with another container's.
+/// A running container that has joined another container's namespace.
 #[derive(Debug, PartialEq, Eq)]
 struct Sharer {
     id: ContainerId,
-    /// As /proc names it: `net`, `ipc`.
+    /// The namespace's name in `/proc/<PID>/ns`: `net` or `ipc`.
     namespace: &'static str,
     run: Run,
-    /// The present runs of those whose namespace it may have.
+    /// The current runs of the containers that may own the namespace.
     owners: Vec<Run>,
 }
 
 impl Shared {
-    /// The first processes of those whose namespaces `record` shares; they must run.
+    /// Returns the init processes of the containers whose PID and IPC namespaces `record` joins. Fails if one of them
+    /// is not running.
     pub(super) fn peers(&self, record: &Record) -> Result<Peers> {
         let state = self.state();
         let ipc = match bundle::ipc_donor(&record.spec.ipc) {
@@ -48,7 +49,8 @@ impl Shared {
         Ok(Peers { pid: pid.map(|(_, peer)| peer), ipc })
     }
 
-    /// Waits a while for those whose namespaces a task's container shares: its project may be restarting or replacing them.
+    /// Waits, with a timeout, until the containers whose namespaces a task's container joins are running. Their project
+    /// may be restarting or replacing them.
     pub(super) async fn await_owners(&self, id: ContainerId) {
         let mut changes = self.changes.subscribe();
         let deadline = tokio::time::Instant::now() + OWNER_PATIENCE;
@@ -60,13 +62,15 @@ impl Shared {
         }
     }
 
-    /// A container that runs anew has new namespaces: those that shared its old ones run anew too, or they would stay alone
-    /// with what is left of them. (Who shares a pid namespace ends with it.)
+    /// Restarts containers whose shared network or IPC namespace is stale.
+    ///
+    /// A restarted container gets new namespaces, which would leave the containers that joined it stranded in the old
+    /// ones. PID namespaces need no handling, because their processes exit with the owner.
     pub(super) fn restart_sharers(self: &Arc<Self>) {
         let sharers = self.state().sharers();
         let stale: Vec<Sharer> = sharers.into_iter().filter(Sharer::is_stale).collect();
         for Sharer { id, namespace, owners, .. } in stale {
-            // Once for each run of theirs: who cannot come together must not try for ever.
+            // Restart at most once per run of the owners, to avoid an endless restart loop.
             match self.state().entries.get_mut(&id) {
                 Some(entry) if entry.restarted_for != owners => entry.restarted_for = owners,
                 _ => continue,
@@ -78,7 +82,7 @@ impl Shared {
 }
 
 impl Sharer {
-    /// Whether owners run, and none has the namespace that this one is in.
+    /// Returns whether at least one owner is running and no owner is in this container's namespace.
     fn is_stale(&self) -> bool {
         let (pid, _) = self.run;
         let of = |pid: u32| fs::read_link(PathBuf::from(format!("/proc/{pid}/ns/{}", self.namespace))).ok();
@@ -88,17 +92,18 @@ impl Sharer {
 }
 
 impl State {
-    /// The running containers that share namespaces, and with whom; not those of one command, which is not to be done twice.
+    /// Returns the running containers that join other containers' namespaces, with the owners. Skips one-off and
+    /// auto-remove containers, whose command must not run twice.
     fn sharers(&self) -> Vec<Sharer> {
         let mut found = Vec::new();
-        // One that was told to stop is not to begin anew.
+        // Do not restart a container that was asked to stop.
         let goes_on = |entry: &Entry| !entry.machine.is_ending() && !entry.machine.is_stopped();
         let stays = |entry: &Entry| goes_on(entry) && !entry.record.is_one_off() && !entry.record.auto_remove;
         for entry in self.entries.with(&Mark::Sharer).filter(|entry| stays(entry)) {
             let Some(run) = run_of(entry) else { continue };
             let record = &entry.record;
             let mut add = |namespace, owners: Vec<&Entry>| {
-                // One that is being ended, as another takes its place, is no owner any more.
+                // A container that is being stopped and replaced no longer counts as an owner.
                 let remains = |owner: &&Entry| owner.record.id != record.id && !owner.machine.is_ending();
                 let owners = owners.into_iter().filter(remains).filter_map(run_of).collect();
                 found.push(Sharer { id: record.id, namespace, run, owners });
@@ -113,14 +118,14 @@ impl State {
         found
     }
 
-    /// Whether the container of a task shares a namespace with one that does not run.
+    /// Returns whether a task's container needs the namespace of a container that is not running.
     fn lacks_owner(&self, id: ContainerId) -> bool {
-        // One that is told to end meanwhile does not wait.
+        // Stop waiting if the container itself should no longer run.
         let waits = |entry: &&Entry| entry.record.task.is_some() && entry.machine.is_wanted();
         let Some(record) = self.entries.get(&id).filter(waits).map(|entry| &entry.record) else {
             return false;
         };
-        // One that is being ended takes its namespaces along.
+        // A stopping owner does not count, because its namespaces are about to disappear.
         let stays = |owner: &Entry| run_of(owner).is_some() && !owner.machine.is_ending();
         let rests = |owners: Vec<&Entry>| !owners.into_iter().any(stays);
         let network = record.network.is_shared() && rests(self.network_owners(record).unwrap_or_default());

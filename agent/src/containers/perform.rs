@@ -1,4 +1,4 @@
-//! Feeds events to machines and carries out what they ask for.
+//! Dispatches events to container state machines and executes the resulting actions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::shim_client::ShimClientError;
 use crate::task::{Action, Event, Goal, Machine, Stage};
 use crate::{Error, Result, clock};
 
-/// The timer wakes at least this often.
+/// The maximum time that the timer sleeps.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
 
-/// How long a start waits for the ports of the run before.
+/// How long a start waits for the previous run to release its ports.
 const PORTS_BACK: Duration = Duration::from_secs(5);
 
 fn has_chosen_ports(record: &Record) -> bool {
@@ -26,7 +26,7 @@ fn has_chosen_ports(record: &Record) -> bool {
 }
 
 impl Shared {
-    /// One event for one container; what it leads to is begun when this returns.
+    /// Applies an event to a container's state machine and spawns the resulting actions.
     pub fn feed(self: &Arc<Self>, id: ContainerId, event: Event) {
         let outcome = {
             let mut state = self.state();
@@ -55,7 +55,8 @@ impl Shared {
         }
     }
 
-    /// Tells users what a container begins or ends to use.
+    /// Emits the action `network` for each of the container's networks, and the action `volume` for each of its
+    /// volumes.
     fn tell_of_parts(&self, record: &Record, network: &str, volume: &str) {
         if record.labels.contains_key(BUILD_LABEL) {
             return;
@@ -73,29 +74,29 @@ impl Shared {
         }
     }
 
-    /// Tells users of volumes that are made or removed.
+    /// Emits a volume event, such as `create` or `destroy`, for each volume in `names`.
     pub fn tell_of_volumes(&self, action: &str, names: &[String]) {
         for name in names {
             self.notices.record(Kind::Volume, action, name, &[("driver", "local".into())]);
         }
     }
 
-    /// Tells users that something was done to a container.
+    /// Emits a container event.
     pub fn tell(&self, id: ContainerId, action: &str, more: &[(&str, String)]) {
         if let Some(record) = self.record(id) {
             self.notices.of_container(&record, action, more);
         }
     }
 
-    /// Tells everybody that a container has changed.
+    /// Notifies subscribers, watchers and the timer that a container has changed.
     pub fn announce(&self, id: ContainerId, removed: bool) {
-        // Nobody need listen.
+        // It is fine if there are no subscribers.
         let _ = self.events.send(ContainerEvent { id, removed });
         self.changes.send_modify(|count| *count += 1);
         self.wake.notify_one();
     }
 
-    /// A pause of an earlier daemon is no news.
+    /// Marks a container as paused without emitting an event, because it was paused under the previous daemon.
     fn adopt_pause(&self, id: ContainerId) {
         if let Some(entry) = self.state().entries.get_mut(&id) {
             entry.step(Event::Paused(true), clock::now());
@@ -118,7 +119,7 @@ impl Shared {
             Action::Start { generation } => self.run(id, generation).await,
             Action::Signal(signal) => match self.executor.signal(id, signal).await {
                 Ok(()) => self.tell(id, "kill", &[("signal", signal.to_string())]),
-                // It has ended by itself.
+                // The container has already exited.
                 Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
                 Err(error) => {
                     tracing::warn!(container = %id.short(), signal, %error, "a stop signal was not delivered");
@@ -129,7 +130,7 @@ impl Shared {
                 self.executor.kill(id).await;
             }
             Action::Resume => {
-                // A SIGKILL thaws it too.
+                // A failure is harmless, because `SIGKILL` also unpauses the container.
                 if let Err(error) = self.executor.set_paused(id, false).await {
                     tracing::debug!(container = %id.short(), %error, "a paused container was not thawed");
                 }
@@ -173,14 +174,15 @@ impl Shared {
         self.executor.prepare(&record, image).await
     }
 
-    /// Has those ports of a container that leave their number to the node be free ones.
+    /// Assigns free host ports to the container's dynamically published ports.
     pub(super) fn choose_ports(&self, state: &State, id: ContainerId, ports: &mut [PortSpec]) -> Result<()> {
         let others = state.entries.values().filter(|entry| entry.record.id != id);
         let of = |runs| others.clone().filter(move |it| it.has_addresses() == runs).flat_map(|it| &it.record.ports);
         self.executor.networks().choose_ports(ports, of(true), of(false))
     }
 
-    /// Waits until the run before has given its chosen ports back: they would be taken for somebody else's.
+    /// Waits until the previous run has released its dynamic ports. Otherwise they would appear to be in use by another
+    /// process.
     async fn await_own_ports(&self, id: ContainerId, generation: u64) {
         if generation > 1 && self.state().entries.get(&id).is_some_and(|entry| has_chosen_ports(&entry.record)) {
             drop(self.executor.networks().lock(id).lock().await);
@@ -188,8 +190,8 @@ impl Shared {
         }
     }
 
-    /// The record with addresses on the networks of now, and ports that are free now: a network may have been removed and made anew since the
-    /// last run, and a port taken.
+    /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the
+    /// last run, a network may have been recreated or a port taken.
     fn readdressed(&self, id: ContainerId) -> Option<Result<Record>> {
         let mut state = self.state();
         let held = state.entries.held_addresses(id);
@@ -219,7 +221,7 @@ impl Shared {
         Some(Ok(entry.record.clone()))
     }
 
-    /// One run from its start to its end.
+    /// Starts a container and supervises the run until it exits.
     async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
         self.await_contents(id).await;
         self.await_owners(id).await;
@@ -258,7 +260,8 @@ impl Shared {
         }
     }
 
-    /// Of a container that has not begun, or has ended, for want of a lease, that is no failure: it goes on with the next lease.
+    /// Puts a container on hold if it failed to start or exited because the node has no lease. This is not a failure:
+    /// the container resumes with the next lease.
     fn hold_without_lease(self: &Arc<Self>, record: &Record) {
         let runs = || self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.goal() == Goal::Run);
         if record.is_leased() && !self.lease.is_held() && runs() {
@@ -266,20 +269,22 @@ impl Shared {
         }
     }
 
-    /// Waits for the end of a run, says so, and takes its network down. The next run's network waits for that.
+    /// Waits for a run to exit, reports the exit, and tears down the run's network. The next run's network setup waits
+    /// for the teardown.
     async fn follow(self: Arc<Self>, id: ContainerId, generation: u64, child: Option<tokio::process::Child>) {
         let exit = self.executor.watch(id, generation, child).await;
         self.deliver(id, generation).await;
         let lock = self.executor.networks().lock(id);
         let _removing = lock.lock().await;
         let record = self.record(id);
-        // Before anybody can start it again: the next run holds what it mounts by the same name.
+        // Release the mounts before the container can restart, because the next run holds its mounts under the same
+        // name.
         self.executor.release_mounts(id).await;
         if let Some(record) = &record {
             self.hold_without_lease(record);
         }
         self.feed(id, Event::Exited { generation, exit });
-        // Whoever took its place may have begun before it ended.
+        // A replacement container may have started before this container exited.
         self.restart_sharers();
         self.executor.networks().remove(id, generation).await;
         if let Some(record) = record {
@@ -294,7 +299,7 @@ impl Shared {
             for volume in record.volumes.iter().filter(|volume| volumes && volume.anonymous) {
                 match self.remove_volume(&volume.name, Some(id)).await {
                     Ok(()) => self.tell_of_volumes("destroy", std::slice::from_ref(&volume.name)),
-                    // One that another container has taken over stays for that one.
+                    // Keep a volume that another container has inherited.
                     Err(Error::NoSuchVolume(_) | Error::VolumeInUse { .. }) => {}
                     done => done?,
                 }
@@ -308,11 +313,14 @@ impl Shared {
         self.feed(id, event);
     }
 
-    /// Removes a volume that no container uses, but perhaps this one, which is being removed, and others that are too. From the look at its
-    /// users to the loss of its name nobody can begin to use it: containers are entered, and take volumes over, under the same lock.
+    /// Removes an unused volume. If `except` is given, that container and any others that are being removed do not
+    /// count as users.
+    ///
+    /// The check and the removal of the name happen under the container state lock. Containers are registered and
+    /// inherit volumes under the same lock, so none can start using the volume in between.
     ///
     /// # Errors
-    /// [`Error::VolumeInUse`], [`Error::NoSuchVolume`], [`Error::Io`].
+    /// Returns [`Error::VolumeInUse`], [`Error::NoSuchVolume`] or [`Error::Io`].
     pub async fn remove_volume(&self, name: &str, but: Option<ContainerId>) -> Result<()> {
         let volumes = self.executor.volumes();
         let taken = {
@@ -326,7 +334,7 @@ impl Shared {
                 return Err(Error::VolumeInUse { name: name.into(), containers });
             }
             let taken = volumes.take(name)?;
-            // Before anything that is written of the next one of that name.
+            // Queue the deletion before any write for a new volume with the same name.
             self.db.delete_volume(name);
             taken
         };
@@ -341,7 +349,8 @@ impl Shared {
 }
 
 impl Containers {
-    /// Takes the records of an earlier daemon over, finds out what became of each, and goes on from there.
+    /// Loads the previous daemon's container records, determines the actual state of each container, and resumes
+    /// managing it.
     pub(crate) async fn recover(&self, records: Vec<Record>) {
         let shared = &self.shared;
         for record in records {
@@ -354,7 +363,7 @@ impl Containers {
             match made {
                 Ok(policy) => {
                     let mut record = record;
-                    // Reports that the earlier daemon sent but had not saved yet are behind this one.
+                    // Skip past the revisions of any reports that the previous daemon sent but did not save.
                     record.status.revision += 1 << 20;
                     if record.is_leased() && record.life.goal == Goal::Run && !shared.lease.is_held() {
                         record.life.goal = Goal::Hold;
@@ -405,8 +414,8 @@ impl Containers {
         shared.feed(id, if again { Event::Run } else { Event::Tick });
     }
 
-    /// Removes directories of containers that have no record: their creation was never acknowledged, or their removal was cut
-    /// off.
+    /// Removes container directories that have no record. They remain if a creation was never acknowledged or a removal
+    /// was interrupted.
     fn sweep(&self) {
         let root = self.shared.executor.paths().containers();
         let Ok(entries) = std::fs::read_dir(&root) else { return };
@@ -421,7 +430,7 @@ impl Containers {
         }
     }
 
-    /// Sends ticks when machines want them; runs until the agent ends.
+    /// Sends ticks to state machines when their deadlines are due. Runs until the agent shuts down.
     pub(crate) async fn run_timer(self) {
         loop {
             let now = clock::now();
@@ -433,7 +442,7 @@ impl Containers {
                 self.shared.feed(id, Event::Tick);
             }
             let next = match next {
-                // A tick has moved it.
+                // The tick that was just sent has moved this deadline, so check again shortly.
                 Some(at) if at <= now.monotonic => Duration::from_millis(1),
                 Some(at) => (at - now.monotonic).min(LONGEST_SLEEP),
                 None => LONGEST_SLEEP,

@@ -1,4 +1,4 @@
-//! What the node keeps of a container.
+//! The persistent record of a container.
 
 use std::collections::BTreeMap;
 
@@ -10,56 +10,52 @@ use model::{
 use crate::mounts::VolumeOwner;
 use crate::task::{Exit, Goal, Machine, Saved, Stage, Turn};
 
-/// Compose's labels of what belongs to a project, to one of its services, and to one command.
+/// The Compose labels that identify a container's project and service, and mark one-off containers.
 const PROJECT: &str = "com.docker.compose.project";
 const SERVICE: &str = "com.docker.compose.service";
 const ONE_OFF: &str = "com.docker.compose.oneoff";
 
-/// A container as it is in the database.
+/// A container as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Its id.
     pub id: ContainerId,
-    /// Its name, unique on the node.
+    /// The container name, which is unique on the node.
     pub name: String,
-    /// What it is made from.
     pub spec: ContainerSpec,
-    /// How it is connected.
     pub network: NetworkMode,
-    /// Published ports of a standalone container; those of tasks belong to their service.
+    /// The published ports of a standalone container. A task's ports belong to its service.
     pub ports: Vec<PortSpec>,
-    /// Remove it when it ends.
+    /// Whether to remove the container when it exits.
     pub auto_remove: bool,
-    /// Its user asked for all exposed ports to be published; they are among `ports`.
+    /// Whether the user asked to publish all exposed ports. They are included in `ports`.
     pub publish_all: bool,
-    /// Whose mounts its user asked for, as `CONTAINER[:ro]`; they are among the spec's.
+    /// The `--volumes-from` arguments, as `CONTAINER[:ro]`. The inherited mounts are included in the spec.
     pub volumes_from: Vec<String>,
-    /// What the client that made it did beside.
+    /// The streams that the creating client attached to, and its container ID file.
     pub maker: Maker,
-    /// Whose it is; `None`: standalone.
+    /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
-    /// Digest of the image's config; empty until the image was found.
+    /// The digest of the image's config. Empty until the image has been resolved.
     pub image_id: String,
-    /// Entrypoint and command as run.
+    /// The effective entrypoint and command.
     pub args: Vec<String>,
-    /// The spec's labels over the image's.
+    /// The image's labels, overridden by the spec's.
     pub labels: BTreeMap<String, String>,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Its networks and the addresses that it keeps.
+    /// The container's networks and its addresses on them.
     pub attachments: Vec<Attachment>,
-    /// Its volumes by where they are mounted.
+    /// The container's volumes and their mount targets.
     pub volumes: Vec<VolumeUse>,
-    /// What its task's user wants, as last carried out.
+    /// The last stop, start or restart request that was applied to the container's task.
     pub intent: RunIntent,
-    /// What outlives the daemon of its life.
+    /// The state machine's persisted state, which survives a daemon restart.
     pub life: Saved,
-    /// The task's last report.
+    /// The last reported status of the task.
     pub status: TaskStatus,
 }
 
 impl Record {
-    /// The project that it belongs to.
+    /// Returns the Compose project that the container belongs to.
     ///
     /// Like the other accessors below, this ignores the labels of the image: an image must not be able to make its
     /// container a member of a project (compare containerd CVE-2026-53488).
@@ -67,66 +63,63 @@ impl Record {
         self.spec.labels.get(PROJECT).map(String::as_str)
     }
 
-    /// The service of that project.
+    /// Returns the Compose service that the container belongs to.
     pub fn service(&self) -> Option<&str> {
         self.spec.labels.get(SERVICE).map(String::as_str)
     }
 
-    /// Whether it may run only while the node has a lease.
+    /// Returns whether the container may run only while the node holds a lease.
     pub fn is_leased(&self) -> bool {
         self.task.is_some_and(|task| task.fence.is_some())
     }
 
-    /// Whether it is there for one command of a project, though it is no task (`compose run`).
+    /// Returns whether this is a one-off container (`compose run`), which belongs to a project but not to a task.
     pub fn is_one_off(&self) -> bool {
         self.spec.labels.get(ONE_OFF).is_some_and(|value| value == "True")
     }
 }
 
-/// Whose container it is.
+/// A reference to the task that owns a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskRef {
-    /// The task.
     pub task: TaskId,
-    /// Its service.
     pub service: ServiceId,
-    /// Its slot.
     pub slot: u32,
-    /// The version of the service's spec that it was made from.
+    /// The version of the service spec that the task was created from.
     pub spec_version: u64,
-    /// Anonymous volumes stay for the next container in the slot, which takes over those made since this version. `None`: they go
-    /// with the container.
+    /// If set, anonymous volumes are kept for the next container in the slot, which reuses those created since this
+    /// spec version. If `None`, they are removed with the container.
     pub volumes_since: Option<u64>,
-    /// It may run only while the node has a lease; its fencing token.
+    /// The fencing token. If set, the container may run only while the node holds a lease.
     pub fence: Option<u64>,
 }
 
 impl TaskRef {
-    /// What a container keeps of its task.
+    /// Creates a reference to `task`.
     pub fn of(task: &Task) -> Self {
         let Task { id: task, service, slot, spec_version, volumes_since, fence, .. } = *task;
         Self { task, service, slot, spec_version, volumes_since, fence }
     }
 
-    /// The place that an anonymous volume at this target is made for.
+    /// Returns the owner to record for an anonymous volume that this task mounts at `target`.
     pub fn place(&self, target: &str) -> VolumeOwner {
         let Self { service, slot, spec_version, .. } = *self;
         VolumeOwner { service, slot, target: target.to_owned(), spec_version }
     }
 }
 
-/// A volume that a container has.
+/// A volume that a container mounts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeUse {
-    /// Where it is mounted.
+    /// The mount path in the container.
     pub target: String,
-    /// Its name on the node.
+    /// The name of the volume.
     pub name: String,
-    /// It goes with the container.
+    /// Whether the volume is anonymous, and can therefore be removed with the container.
     pub anonymous: bool,
 }
 
-/// What a machine's container looks like from outside.
+/// Builds the externally visible status of a container from its record and state machine.
 pub fn container_status(record: &Record, machine: &Machine) -> ContainerStatus {
     let last = machine.last_exit();
     let (pid, started_at) = match machine.stage() {
@@ -148,7 +141,7 @@ pub fn container_status(record: &Record, machine: &Machine) -> ContainerStatus {
     }
 }
 
-/// What to report of the task: state, message and error; the caller numbers it.
+/// Builds the task status to report. The caller sets its revision and timestamp.
 pub fn task_status(record: &Record, machine: &Machine) -> TaskStatus {
     let container = container_status(record, machine);
     let message = match (machine.stage(), container.phase) {

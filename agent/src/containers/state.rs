@@ -1,4 +1,4 @@
-//! The node's containers in memory, and how events change them.
+//! The in-memory state of the node's containers, and how events update it.
 
 use std::collections::BTreeMap;
 
@@ -14,59 +14,60 @@ use crate::paths::Paths;
 use crate::task::{Action, Event, Exit, Machine, Now, Stage};
 use crate::{Error, Result};
 
-/// All containers of the node.
+/// The state of all containers on the node.
 #[derive(Debug, Default)]
 pub struct State {
     pub entries: Entries,
-    /// Last reports of tasks whose container is gone, or that never had one.
+    /// The last statuses of tasks whose container was removed or never created.
     pub reports: BTreeMap<TaskId, TaskStatus>,
     pub claims: Claims,
 }
 
-/// One container.
+/// The in-memory state of one container.
 #[derive(Debug)]
 pub struct Entry {
     pub record: Record,
     pub machine: Machine,
-    /// For those who wait.
+    /// Publishes the container's progress to waiters.
     pub progress: watch::Sender<Progress>,
-    /// The runs of others for which it was restarted last, as it shares their namespaces.
+    /// The runs of the namespace owners that last caused this container to be restarted.
     pub restarted_for: Vec<Run>,
-    /// Number of the run that has been given its addresses last.
+    /// The generation of the last run that was assigned its addresses.
     pub addressed: u64,
 }
 
-/// What waiters look at. Counters, so that nothing is missed between two looks.
+/// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two
+/// reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Runs that have begun since this daemon started.
+    /// The number of runs started since the daemon started.
     pub starts: u64,
-    /// Starts that have failed.
+    /// The number of failed starts, preparations and removals.
     pub failures: u64,
-    /// The last of them: Docker's exit code and the reason.
+    /// Docker's exit code and the error message of the last failure.
     pub failure: Option<(i32, String)>,
-    /// Removals that have failed.
+    /// The number of failed removals.
     pub unremoved: u64,
-    /// Runs that have ended, failed starts included.
+    /// The number of runs that have exited, including failed starts.
     pub exits: u64,
-    /// How the last one ended.
+    /// The exit status of the last run.
     pub exit: Option<Exit>,
-    /// Something of it runs or is about to.
+    /// Whether the container is running or about to run.
     pub active: bool,
-    /// A user has stopped it.
+    /// Whether a user has stopped the container.
     pub stopped: bool,
-    /// It is gone.
+    /// Whether the container has been removed.
     pub removed: bool,
 }
 
-/// What an event leads to.
+/// The result of applying an event to a container.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// To be carried out.
+    /// The actions to execute.
     pub actions: Vec<Action>,
-    /// The record, if it has changed.
+    /// The record to save, if it has changed.
     pub save: Option<Record>,
-    /// The container is gone.
+    /// Whether the container has been removed.
     pub removed: bool,
 }
 
@@ -77,8 +78,8 @@ impl Entry {
         Self { record, machine, progress: watch::Sender::new(progress), restarted_for: Vec::new(), addressed: 0 }
     }
 
-    /// Whether nobody else can have its addresses: one that rests only keeps them in mind, and so does one that starts until they were
-    /// looked at.
+    /// Returns whether the container holds its addresses exclusively. A stopped container only remembers them, and so
+    /// does a starting container until they are revalidated.
     pub fn has_addresses(&self) -> bool {
         match self.machine.stage() {
             Stage::Starting => self.addressed == self.machine.generation(),
@@ -86,7 +87,7 @@ impl Entry {
         }
     }
 
-    /// One move of the machine, and what it means for record, report and waiters.
+    /// Applies an event to the state machine, and updates the record, the task status and the waiters.
     pub fn step(&mut self, event: Event, now: Now) -> Outcome {
         let before = self.machine.last_exit();
         let started = matches!(event, Event::Started { .. });
@@ -118,7 +119,7 @@ impl Entry {
         Outcome { actions, save, removed }
     }
 
-    /// Brings record and report up to the machine; whether that changed them.
+    /// Copies the state machine's state into the record and the task status. Returns whether either changed.
     pub fn refresh(&mut self, now: Now) -> bool {
         let life = self.machine.save();
         let mut status = task_status(&self.record, &self.machine);
@@ -136,17 +137,17 @@ impl Entry {
 }
 
 impl State {
-    /// The container of this id.
+    /// Returns the container with this ID.
     pub fn get(&self, id: ContainerId) -> Result<&Entry> {
         self.entries.get(&id).ok_or_else(|| Error::NoSuchContainer(id.short()))
     }
 
-    /// The container of this id, to be changed.
+    /// Returns the container with this ID for modification.
     pub fn get_mut(&mut self, id: ContainerId) -> Result<&mut Entry> {
         self.entries.get_mut(&id).ok_or_else(|| Error::NoSuchContainer(id.short()))
     }
 
-    /// The container that a name, an id or the beginning of an id means, in this order as in Docker.
+    /// Resolves a full ID, a name or an ID prefix to a container, in that order of precedence, as in Docker.
     pub fn resolve(&self, text: &str) -> Result<ContainerId> {
         let name = text.strip_prefix('/').unwrap_or(text);
         if let Ok(id) = text.parse()
@@ -167,21 +168,22 @@ impl State {
         }
     }
 
-    /// The container of this name.
+    /// Returns the ID of the container with this name.
     pub fn by_name(&self, name: &str) -> Option<ContainerId> {
         self.entries.with(&Mark::Name(name.into())).next().map(|entry| entry.record.id)
     }
 
-    /// The container of this task.
+    /// Returns the ID of this task's container.
     pub fn by_task(&self, task: TaskId) -> Option<ContainerId> {
         let is_its = |entry: &Entry| entry.record.task.is_some_and(|owner| owner.task == task);
         self.entries.iter().find(|(_, entry)| is_its(entry)).map(|(id, _)| *id)
     }
 
-    /// The containers whose network a record shares: one that it names, or those of a service; none if its network is its own.
+    /// Returns the containers whose network `record` may join: the container that it names, or all containers of the
+    /// service that it names. Empty if it does not share a network.
     ///
     /// # Errors
-    /// [`Error::NoSuchContainer`], [`Error::AmbiguousContainer`].
+    /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
     pub fn network_owners<'a>(&'a self, record: &'a Record) -> Result<Vec<&'a Entry>> {
         match &record.network {
             NetworkMode::Container(name) => Ok(vec![self.get(self.resolve(name)?)?]),
@@ -190,7 +192,8 @@ impl State {
         }
     }
 
-    /// The running container whose network namespace another one is to share: the first of a service.
+    /// Returns the running container whose network namespace `record` joins. For a service, this is the container in
+    /// the lowest slot.
     pub fn partner(&self, record: &Record, paths: &Paths) -> Result<Partner> {
         let refuse = |name: &str, reason: &str| Error::Network { name: name.into(), reason: reason.into() };
         let runs =
@@ -222,13 +225,13 @@ impl State {
         }
     }
 
-    /// The containers of a service of the same project.
+    /// Returns the containers of service `key` in the same project as `record`.
     pub fn members<'a, 'b>(&'a self, record: &'b Record, key: &'b str) -> impl Iterator<Item = &'a Entry> {
         let is_of = move |other: &Record| other.project() == record.project() && other.service() == Some(key);
         self.entries.values().filter(move |entry| is_of(&entry.record))
     }
 
-    /// The containers that use a volume.
+    /// Returns the containers that use a volume.
     pub fn users_of_volume<'a>(&'a self, name: &'a str) -> impl Iterator<Item = ContainerId> + 'a {
         let uses = move |record: &Record| record.volumes.iter().any(|volume| volume.name == name);
         self.entries.values().filter(move |entry| uses(&entry.record)).map(|entry| entry.record.id)

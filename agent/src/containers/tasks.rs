@@ -1,4 +1,4 @@
-//! The containers of tasks: carries out what [`crate::worker`] decides, and reports.
+//! The containers of tasks. Executes the decisions of [`crate::worker`] and reports task statuses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::task::Event;
 use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use crate::{clock, signal};
 
-/// The variable in which a container finds its fencing token.
+/// The environment variable that passes the fencing token to a container.
 const FENCING_TOKEN: &str = "ORCA_FENCING_TOKEN";
 
 impl Containers {
-    /// Brings the node's containers closer to the assignments; more follows as containers change.
+    /// Runs one reconciliation pass against the assignments. Further passes follow as containers change.
     pub(crate) fn reconcile(&self, desired: &Assignments) {
         if self.shared.closed.load(Ordering::Acquire) {
             return;
@@ -30,7 +30,7 @@ impl Containers {
         }
     }
 
-    /// The last report of every task.
+    /// Returns the latest status of every task.
     pub(crate) fn reports(&self) -> BTreeMap<TaskId, TaskStatus> {
         let state = self.shared.state();
         let of_containers = state
@@ -42,8 +42,8 @@ impl Containers {
 }
 
 impl Shared {
-    /// Waits for what the secrets and configs of a task's container hold, if the machine has begun anew and that was not kept: a manager
-    /// will send it.
+    /// Waits until a manager has sent the secrets and configs of a task's container. This is needed after a reboot if
+    /// they were not stored on the node.
     pub(super) async fn await_contents(&self, id: ContainerId) {
         let (mut contents, mut changes) = (self.executor.contents(), self.changes.subscribe());
         loop {
@@ -70,7 +70,7 @@ impl Shared {
     fn observe(&self, desired: &Assignments) -> Observed {
         let state = self.state();
         let mut mattering: Vec<_> = state.entries.with(&Mark::Task).collect();
-        // Of the others, those that have the name of a task.
+        // Also include standalone containers whose name collides with a task's.
         if mattering.len() < state.entries.len() {
             let named = desired.tasks.values().flat_map(|task| state.entries.with(&Mark::Name(task.name.clone())));
             mattering.extend(named.filter(|entry| entry.record.task.is_none()));
@@ -101,7 +101,8 @@ impl Shared {
                     let Some(entry) = state.entries.get_mut(&container) else { return };
                     let before = std::mem::replace(&mut entry.record.intent, intent);
                     self.db.save_container(&entry.record);
-                    // Whom a user has stopped already, with a time of its own as by `compose stop -t`, keeps that time.
+                    // If a user has already stopped the container, possibly with a custom timeout (`compose stop -t`),
+                    // keep that timeout.
                     let is_told = entry.machine.is_stopped() && !entry.machine.is_dismissed();
                     match Event::of_intent(before, intent, entry.machine.restarts_done()) {
                         Some(Event::Stop(_)) if is_told => Some(Event::Tick),
@@ -137,7 +138,8 @@ impl Shared {
         }
     }
 
-    /// The task with its templates replaced by what they mean here, and with its fencing token.
+    /// Returns a copy of the task with its templates expanded for this node and its fencing token added to the
+    /// environment.
     fn with_names(&self, task: &Task, desired: &Assignments) -> Task {
         let service = desired.endpoints.get(&task.service);
         let names = Placeholders::of(task, service, &self.executor.host().hostname);
@@ -156,7 +158,7 @@ impl Shared {
             let before = entry.record.task.replace(TaskRef::of(task));
             let mut status = std::mem::take(&mut entry.record.status);
             if !status.state.is_terminal() {
-                // It must not get a container of its own again.
+                // Mark the old task as shut down, so that it does not get a new container.
                 status.state = TaskState::Shutdown;
                 status.message = "its container was taken over".into();
                 status.revision += 1;

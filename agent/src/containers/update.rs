@@ -1,4 +1,4 @@
-//! Other limits for a container, whether it runs or not.
+//! Updates the resource limits and restart policy of a running or stopped container.
 
 use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy};
 
@@ -6,19 +6,18 @@ use super::Containers;
 use crate::task::Stage;
 use crate::{Error, Result, bundle, cgroup};
 
-/// What of a container's limits changes; `None` stays.
+/// An update to a container's limits. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct LimitChange {
-    /// Hard limits.
+    /// The hard limits.
     pub limits: Limits,
-    /// The soft limit of memory in bytes.
+    /// The soft memory limit, in bytes.
     pub memory_reservation: Option<u64>,
-    /// What happens when its process ends.
     pub restart: Option<RestartPolicy>,
 }
 
 impl LimitChange {
-    /// The spec with the change.
+    /// Applies this update to `spec`.
     fn apply(&self, spec: &mut ContainerSpec) {
         spec.resources.limits.update(self.limits.clone());
         if let Some(bytes) = self.memory_reservation {
@@ -32,10 +31,11 @@ impl LimitChange {
 }
 
 impl Containers {
-    /// Changes limits, or takes them away (0, or -1); in force when this returns, and at every later run.
+    /// Updates a container's limits. A value of 0 or -1 removes a limit. The new limits are in effect when this
+    /// returns, and apply to all later runs.
     ///
     /// # Errors
-    /// A limit that makes no sense, or that the kernel refuses; nothing is changed on record then.
+    /// Fails if a limit is invalid or the kernel rejects it. The record is unchanged in that case.
     pub async fn update(&self, id: ContainerId, change: LimitChange) -> Result<()> {
         let executor = &self.shared.executor;
         let (before, network, running) = {

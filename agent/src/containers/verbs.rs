@@ -1,4 +1,4 @@
-//! What is done to a container as it runs: signals, pauses, another name, a look at its processes.
+//! Container operations: kill, pause, unpause, rename and top.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cgroup::Cgroup;
 use crate::task::{Event, Stage, StopOptions};
 use crate::{Error, Result, signal, top};
 
-/// How long a killed container may take to end, as in Docker.
+/// How long to wait for a killed container to exit, as in Docker.
 const KILL_LIMIT: Duration = Duration::from_secs(12);
 
 fn runs(entry: &Entry) -> Result<()> {
@@ -22,7 +22,8 @@ fn runs(entry: &Entry) -> Result<()> {
 }
 
 impl Containers {
-    /// Takes note of a signal that a client sends with a container's streams: its restart policy heeds it as that of a [`kill`](Self::kill).
+    /// Records a signal that an attached client forwarded to a container. The restart policy treats it like a signal
+    /// from [`kill`](Self::kill).
     pub fn note_signal(&self, id: ContainerId, signal: &str) {
         let Ok(signal) = signal::parse(signal) else { return };
         let ends = self.shared.state().get(id).is_ok_and(|entry| entry.machine.policy().is_end(signal));
@@ -31,11 +32,13 @@ impl Containers {
         }
     }
 
-    /// Sends a signal to a container's first process; returns after a SIGKILL when it has ended. After one that asks it to end its
-    /// restart policy does not run it again. What asks a paused container to end thaws it, as in Docker.
+    /// Sends a signal to a container's init process. For `SIGKILL`, waits until the container has exited.
+    ///
+    /// After a terminating signal, the restart policy does not restart the container. As in Docker, a paused container
+    /// is unpaused when it receives its stop signal.
     ///
     /// # Errors
-    /// [`Error::NotRunning`], [`Error::Signal`], or the shim's refusal.
+    /// Returns [`Error::NotRunning`] or [`Error::Signal`], or fails if the shim rejects the request.
     pub async fn kill(&self, id: ContainerId, signal: &str) -> Result<()> {
         let signal = signal::parse(signal)?;
         let (ends, waits, thaws, progress, before) = {
@@ -44,7 +47,7 @@ impl Containers {
             let policy = entry.machine.policy();
             let ends = policy.is_end(signal);
             let waits = ends && policy.heeds_signals() && matches!(entry.machine.stage(), Stage::Waiting { .. });
-            // A run that is just beginning is killed as soon as it has a process.
+            // A container that is starting is killed as soon as it has a process.
             let begins = signal == signal::KILL && matches!(entry.machine.stage(), Stage::Starting);
             if !waits && !begins {
                 runs(entry)?;
@@ -53,7 +56,7 @@ impl Containers {
             let before = entry.progress.borrow().exits;
             (ends, waits, thaws, entry.progress.subscribe(), before)
         };
-        // What has become of it since is for its machine to look at.
+        // The state may have changed since the check above. The state machine handles that.
         if signal == signal::KILL {
             self.shared.feed(id, Event::Stop(StopOptions::KILL));
             let ended = tokio::time::timeout(KILL_LIMIT, wait::ended(progress, before)).await;
@@ -70,10 +73,10 @@ impl Containers {
         if thaws { self.unpause(id).await } else { Ok(()) }
     }
 
-    /// Freezes all processes of a container.
+    /// Pauses all processes in a container.
     ///
     /// # Errors
-    /// [`Error::NotRunning`], [`Error::AlreadyPaused`], or the shim's refusal.
+    /// Returns [`Error::NotRunning`] or [`Error::AlreadyPaused`], or fails if the shim rejects the request.
     pub async fn pause(&self, id: ContainerId) -> Result<()> {
         {
             let state = self.shared.state();
@@ -88,10 +91,10 @@ impl Containers {
         Ok(())
     }
 
-    /// Thaws them.
+    /// Unpauses all processes in a container.
     ///
     /// # Errors
-    /// [`Error::NotRunning`], [`Error::NotPaused`], or the shim's refusal.
+    /// Returns [`Error::NotRunning`] or [`Error::NotPaused`], or fails if the shim rejects the request.
     pub async fn unpause(&self, id: ContainerId) -> Result<()> {
         {
             let state = self.shared.state();
@@ -106,10 +109,10 @@ impl Containers {
         Ok(())
     }
 
-    /// Gives a standalone container another name; its networks know it by that when this returns.
+    /// Renames a standalone container. The new name resolves on its networks when this returns.
     ///
     /// # Errors
-    /// [`Error::NameInUse`], [`Error::Name`], [`Error::NamedByService`].
+    /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::NamedByService`].
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
         let name = name.strip_prefix('/').unwrap_or(name);
         check_object_name("container", name)?;
@@ -133,12 +136,12 @@ impl Containers {
         self.shared.db.flush().await
     }
 
-    /// Tells users that something was done to a container which is no move of its life: `exec_start: …`, `attach`, `top`.
+    /// Emits a container event that is not a state transition, such as `exec_start: …`, `attach` or `top`.
     pub fn tell(&self, id: ContainerId, action: &str, more: &[(&str, String)]) {
         self.shared.tell(id, action, more);
     }
 
-    /// The ids of containers that run, or of all.
+    /// Returns the IDs of the running containers, or of all containers if `all` is true. Build containers are excluded.
     pub fn ids(&self, all: bool) -> Vec<ContainerId> {
         let state = self.shared.state();
         let own = state.entries.iter().filter(|(_, entry)| !entry.record.labels.contains_key(BUILD_LABEL));
@@ -146,7 +149,8 @@ impl Containers {
         wanted.map(|(id, _)| *id).collect()
     }
 
-    /// What its counters are found by: name, first process if it runs, cgroup, network.
+    /// Returns the data needed to read a container's statistics: its name, init PID (if running), cgroup and network
+    /// mode.
     pub(crate) fn measured(&self, id: ContainerId) -> Option<(String, Option<u32>, Cgroup, NetworkMode)> {
         let state = self.shared.state();
         let entry = state.entries.get(&id)?;
@@ -158,10 +162,10 @@ impl Containers {
         Some((record.name.clone(), pid, self.shared.executor.cgroup(record), record.network.clone()))
     }
 
-    /// The processes of a container, in the columns that these arguments of ps(1) ask for.
+    /// Lists a container's processes, with the columns selected by the ps(1) arguments in `args`.
     ///
     /// # Errors
-    /// [`Error::NotRunning`], [`Error::PsOption`].
+    /// Returns [`Error::NotRunning`] or [`Error::PsOption`].
     pub fn top(&self, id: ContainerId, args: &[String]) -> Result<top::Listing> {
         let columns = top::columns(args)?;
         let cgroup = {

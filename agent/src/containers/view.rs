@@ -1,4 +1,4 @@
-//! A container as callers see it.
+//! Read-only snapshots of containers for API callers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,88 +16,78 @@ use crate::network::Networks;
 use crate::paths::Paths;
 use crate::task::Machine;
 
-/// Everything about one container at one moment.
+/// A snapshot of a container's configuration and state.
 #[derive(Debug, Clone)]
 pub struct ContainerView {
-    /// Its id.
     pub id: ContainerId,
-    /// Its name.
     pub name: String,
-    /// What it is made from.
     pub spec: ContainerSpec,
-    /// How it is connected.
     pub network: NetworkMode,
-    /// Its ports as published.
+    /// The published ports.
     pub ports: Vec<PortSpec>,
-    /// Digest of the image's config.
+    /// The digest of the image's config.
     pub image_id: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What it does.
     pub status: ContainerStatus,
-    /// Whose it is; `None`: standalone.
+    /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
-    /// It goes when it ends.
+    /// Whether the container is removed when it exits.
     pub auto_remove: bool,
-    /// Its user asked for all exposed ports to be published.
+    /// Whether the user asked to publish all exposed ports.
     pub publish_all: bool,
-    /// Whose mounts its user asked for, as `CONTAINER[:ro]`.
+    /// The `--volumes-from` arguments, as `CONTAINER[:ro]`.
     pub volumes_from: Vec<String>,
-    /// What the client that made it did beside.
+    /// The streams that the creating client attached to, and its container ID file.
     pub maker: Maker,
-    /// Entrypoint and command as run.
+    /// The effective entrypoint and command.
     pub args: Vec<String>,
-    /// Its current log file.
+    /// The path of the current log file.
     pub log_path: PathBuf,
-    /// What went wrong at the last start.
+    /// The error from the last start, if it failed.
     pub error: Option<String>,
-    /// Its networks.
+    /// The container's network attachments.
     pub attachments: Vec<AttachmentView>,
-    /// Its mounts.
     pub mounts: Vec<MountView>,
-    /// A user has stopped it.
     pub stopped_by_user: bool,
-    /// The spec's labels over the image's.
+    /// The image's labels, overridden by the spec's.
     pub labels: BTreeMap<String, String>,
-    /// Its last health probes, oldest first.
+    /// The most recent health probes, oldest first.
     pub health_log: Vec<Probe>,
-    /// How many of them have failed in a row, as far as they count.
+    /// The number of consecutive failed probes, excluding those ignored during the start period.
     pub failing_streak: u32,
 }
 
-/// A container on a network.
+/// A container's attachment to a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttachmentView {
-    /// Which network.
     pub network_id: NetworkId,
-    /// Its name.
+    /// The name of the network.
     pub network: String,
-    /// Addresses there.
+    /// The container's addresses on the network.
     pub addresses: Vec<IpAddr>,
-    /// The network's subnets, with the node's own address in each.
+    /// The network's subnets, each with the node's gateway address.
     pub subnets: Vec<SubnetPlan>,
-    /// Further names there.
+    /// Additional DNS names of the container on the network.
     pub aliases: Vec<String>,
-    /// Its device's link address.
+    /// The MAC address of the container's interface.
     pub mac: Option<MacAddress>,
 }
 
-/// A mount of a container.
+/// A mount of a container, as shown by `inspect`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountView {
-    /// `volume`, `bind` or `tmpfs`.
+    /// The mount type, such as `volume`, `bind`, `tmpfs` or `image`.
     pub kind: &'static str,
-    /// Name of the volume; else empty.
+    /// The volume name. Empty for other mount types.
     pub name: String,
-    /// Path on the host; empty for tmpfs.
+    /// The path on the host. Empty for tmpfs.
     pub source: String,
-    /// Path in the container.
+    /// The path in the container.
     pub target: String,
-    /// Read-only.
     pub read_only: bool,
 }
 
-/// Puts a view together.
+/// Builds a snapshot of a container.
 pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networks) -> ContainerView {
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
     let attachments = record.attachments.iter().map(|attachment| {
@@ -112,7 +102,7 @@ pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networ
             mac: spec(&name)
                 .and_then(|spec| spec.mac_address)
                 .or_else(|| attachment.addresses.first().copied().map(MacAddress::of))
-                // Devices of an ipvlan network have none of their own.
+                // Interfaces on an ipvlan network share the MAC address of the parent interface.
                 .filter(|_| !is_parents),
             network: name,
         }

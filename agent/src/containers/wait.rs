@@ -1,32 +1,33 @@
-//! Waiting for what happens to a container.
+//! Waits for container state changes.
 
 use tokio::sync::watch;
 
 use super::state::Progress;
 use crate::{Error, Result};
 
-/// What to wait for.
+/// The condition that a container wait blocks on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WaitCondition {
-    /// It does not run, or a run has ended after which its restart policy begins the next; at once if it doesn't run now.
+    /// The container is not running, or its current run has exited, even if the restart policy restarts it. Met
+    /// immediately if the container is stopped.
     #[default]
     NotRunning,
-    /// Its next end, even if it does not run now.
+    /// The container's next exit, even if it is not running now.
     NextExit,
-    /// It is gone.
+    /// The container has been removed.
     Removed,
 }
 
-/// What the wait found.
+/// The result of waiting for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Waited {
-    /// Code of the last run; 0 if there was none.
+    /// The exit code of the last run, or 0 if the container has never run.
     pub exit_code: i32,
-    /// Why it could not be started, if that is how it ended.
+    /// The error message, if the container failed to start.
     pub error: Option<String>,
 }
 
-/// Waits for the condition. A container that is gone fulfils every one.
+/// Waits until `condition` is met. A removed container meets every condition.
 pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondition) -> Waited {
     let before = progress.borrow().exits;
     let fulfilled = |now: &Progress| {
@@ -45,9 +46,10 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
     }
 }
 
-/// Waits until a run has begun since `before`, or could not, or will not as somebody has stopped the container meanwhile.
+/// Waits until a run has started since `before`. Fails if the start fails, or if the container is stopped or removed
+/// first.
 pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress) -> Result<()> {
-    // What is to run again is active from the end of its last run on; what is still being made ready has not run yet.
+    // A restarting container stays active between runs. A container that is still being prepared has no new exit yet.
     let rests = |now: &Progress| !now.active && (now.exits > before.exits || now.stopped);
     let has_failed = |now: &Progress| now.failures > before.failures;
     let decided = |now: &Progress| now.starts > before.starts || has_failed(now) || now.removed || rests(now);
@@ -61,18 +63,19 @@ pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress)
     Err(Error::Start { code, message })
 }
 
-/// Waits until nothing of it runs.
+/// Waits until the container is neither running nor about to run.
 pub async fn at_rest(mut progress: watch::Receiver<Progress>) {
-    // An error means that its sender, and so the container, has gone.
+    // An error means that the sender was dropped, so the container has been removed.
     let _ = progress.wait_for(|now| !now.active || now.removed).await;
 }
 
-/// Waits until a run has ended since `before` exits, or nothing of it runs.
+/// Waits until the exit count exceeds `before` or the container is no longer active.
 pub async fn ended(mut progress: watch::Receiver<Progress>, before: u64) {
     when(&mut progress, |now| now.exits > before || !now.active || now.removed).await;
 }
 
-/// Waits until it is gone, or could not be removed since `before` attempts had failed. That a start fails meanwhile hinders nothing.
+/// Waits until the container is removed. Fails if the number of failed removals exceeds `before`. A failed start in the
+/// meantime is ignored.
 pub async fn removed(mut progress: watch::Receiver<Progress>, before: u64) -> Result<()> {
     let decided = |now: &Progress| now.removed || now.unremoved > before;
     let last = when(&mut progress, decided).await;
@@ -82,9 +85,9 @@ pub async fn removed(mut progress: watch::Receiver<Progress>, before: u64) -> Re
     }
 }
 
-/// The first state that fulfils the condition, or the last one: the sender goes with its container.
+/// Returns the first state that meets the condition, or the final state if the container is removed first.
 async fn when(progress: &mut watch::Receiver<Progress>, fulfilled: impl Fn(&Progress) -> bool) -> Progress {
-    // An error says that nothing more will change.
+    // An error means that the sender was dropped, so the state is final.
     let _ = progress.wait_for(fulfilled).await.map(drop);
     progress.borrow().clone()
 }
@@ -108,7 +111,7 @@ mod tests {
         let sender = watch::Sender::new(Progress::default());
         let before = Progress::default();
         let waiting = started(sender.subscribe(), &before);
-        // Stopped while it was made ready, so that no run begins.
+        // The container is stopped during preparation, so it never runs.
         sender.send_modify(|now| now.stopped = true);
         assert!(matches!(waiting.await, Err(Error::Start { code: 125, .. })));
     }

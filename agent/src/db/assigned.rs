@@ -1,5 +1,6 @@
-//! What managers have assigned last: a row for each task, written when it changes, and one, sealed, with all secrets and configs. With
-//! them a node goes on when no manager can be reached, also after its power was cut.
+//! Stores the latest assignments, so that the node can run its tasks without a manager, even after a power failure.
+//!
+//! Each task has one row, which is written when the task changes. One encrypted row holds all secrets and configs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,26 +15,26 @@ use super::safe::Safe;
 use super::writer::{Change, Key};
 use crate::Result;
 
-/// Databases of the first releases lack the table.
+/// The table of assignments. Databases from the first releases do not have it.
 pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
-/// The row that says that all tasks are here.
+/// The key of the row that marks the set of tasks as complete.
 const COMPLETE: &str = "complete";
-/// The row with secrets and configs.
+/// The key of the row that holds the secrets and configs.
 const CONTENTS: &str = "contents";
 
-/// What is in the table, and how to change it.
+/// The stored assignments, used to compute which rows must change.
 #[derive(Debug)]
 pub struct Assigned {
     safe: Safe,
-    /// As it is on disk; `None` before the first assignments.
+    /// The assignments that are on disk, or `None` before the first assignments arrive.
     kept: Option<Assignments>,
 }
 
 impl Assigned {
-    /// Reads the table. Contents that no longer open are left out: managers send them again.
+    /// Reads the table. Secrets and configs that cannot be decrypted are skipped, because managers send them again.
     ///
     /// # Errors
-    /// As for other tables.
+    /// Fails if a row or the key file is corrupt or cannot be read.
     pub fn read(database: &Database, path: &Path) -> Result<Self> {
         let safe = Safe::beside(path)?;
         let (mut kept, mut is_complete) = (Assignments::default(), false);
@@ -53,12 +54,13 @@ impl Assigned {
         Ok(Self { safe, kept: is_complete.then_some(kept) })
     }
 
-    /// Tasks, secrets and configs of the last assignments, the tasks without their statuses.
+    /// Returns the stored tasks, secrets and configs. The tasks have no status.
     pub fn kept(&self) -> Option<&Assignments> {
         self.kept.as_ref()
     }
 
-    /// The rows that change when these are the assignments. Secrets and configs are kept only if `with_contents`.
+    /// Records `now` as the current assignments and returns the row changes to write. Secrets and configs are stored
+    /// only if `with_contents` is true.
     pub fn change(&mut self, now: &Assignments, with_contents: bool) -> Vec<Change> {
         let tasks = now.tasks.iter().map(|(id, task)| (*id, Arc::new(lasting(task)))).collect();
         let mut next = Assignments { tasks, ..Assignments::default() };
@@ -88,8 +90,10 @@ impl Assigned {
         changes
     }
 
-    /// The sealed row; `None` if there is nothing to keep, and its key then goes, or if it cannot be sealed, as on a full disk: that is
-    /// tried again with the next assignments.
+    /// Returns the encrypted row of secrets and configs.
+    ///
+    /// Returns `None` and deletes the key if there is nothing to store. Also returns `None` if encryption fails, for
+    /// example on a full disk. The next assignments then trigger a retry.
     fn contents(&mut self, next: &Assignments) -> Option<Vec<u8>> {
         let sealed = match next.secrets.is_empty() && next.configs.is_empty() {
             true => self.safe.forget().map(|()| None),
@@ -111,12 +115,12 @@ fn row_of(task: &TaskId) -> Key {
     Key::assigned(&task.to_string())
 }
 
-/// The task without what changes with each of its reports.
+/// Returns the task without the fields that change with every status report.
 fn lasting(task: &Task) -> Task {
     Task { status: TaskStatus::default(), meta: Meta::default(), ..task.clone() }
 }
 
-/// The assignments as far as their tasks can begin with them: without the tasks that lack a secret or config.
+/// Returns the assignments without the tasks whose secrets or configs are missing, and which therefore cannot start.
 pub fn with_all_contents(assigned: &Assignments) -> Assignments {
     let mut whole = assigned.clone();
     whole.tasks.retain(|_, task| {

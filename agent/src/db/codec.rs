@@ -1,4 +1,5 @@
-//! Records to bytes and back. Both sides are taken apart field by field, so that a forgotten field does not compile.
+//! Encodes and decodes database records. Both directions list every field, so that a forgotten field is a compile
+//! error.
 
 use std::path::Path;
 
@@ -12,17 +13,17 @@ use crate::containers::{Record, TaskRef, VolumeUse};
 use crate::mounts::{VolumeOwner, VolumeRecord};
 use crate::task::{Exit, Goal, Saved};
 
-/// Why a record can't be read.
+/// The reason why a record cannot be decoded.
 #[derive(Debug)]
 pub enum Unreadable {
-    /// A later version wrote it.
+    /// A later version of Orca wrote the record.
     Format(u32),
-    /// It lacks something, or holds what its type does not have.
+    /// The record lacks a required field or contains an invalid value.
     Damaged(String),
 }
 
 impl Unreadable {
-    /// As an error about this record.
+    /// Converts this into an [`Error`] that names the database and the record key.
     pub fn of(self, path: &Path, key: &str) -> Error {
         match self {
             Self::Format(found) => Error::Format { path: path.into(), found, known: RECORD_FORMAT },
@@ -107,7 +108,7 @@ pub fn container(record: &Record) -> Vec<u8> {
         status: Some(status.into()),
         publish_all,
         volumes_from,
-        // As records of the first releases.
+        // Omit the default value, so that the encoding matches records from the first releases.
         maker: (maker != Maker::default()).then(|| maker.into()),
     }
     .encode_to_vec()
@@ -303,7 +304,7 @@ pub fn read_local_network(wire: wire::LocalNetworkRecord) -> Read<LocalNetwork> 
     Ok(wire.network.ok_or_else(|| missing("network"))?.try_into()?)
 }
 
-/// Networks, endpoints and other nodes alone: the rest has rows of its own.
+/// Encodes only the networks, endpoints and peer nodes of the assignments. The other parts have separate rows.
 pub fn networks(assignments: &Assignments) -> Vec<u8> {
     let Assignments {
         tasks: _,
@@ -330,14 +331,14 @@ pub fn read_networks(wire: wire::NetworksRecord) -> Read<Assignments> {
     Ok(kept)
 }
 
-/// A row of what managers have assigned last.
+/// A row of the assignments table.
 #[derive(Debug)]
 pub enum AssignedRow {
-    /// All tasks are there.
+    /// The marker that the set of tasks is complete.
     Complete,
     /// A task without its status.
     Task(Box<Task>),
-    /// Secrets and configs, sealed.
+    /// The encrypted secrets and configs.
     Contents(Vec<u8>),
 }
 
@@ -354,7 +355,7 @@ pub fn read_assigned(wire::AssignedRecord { format, task, contents }: wire::Assi
     })
 }
 
-/// What secrets and configs hold, in the clear: to be sealed.
+/// Encodes the secret and config payloads as plaintext. The caller must encrypt the result.
 pub fn contents(assignments: &Assignments) -> Vec<u8> {
     let (secrets, configs) = (assignments.secrets.clone(), assignments.configs.clone());
     let diff = Assignments::default().diff(&Assignments { secrets, configs, ..Assignments::default() });

@@ -1,8 +1,9 @@
-//! The agent's database: containers, volumes, and what managers have assigned last.
+//! The agent's database, which stores containers, volumes and the latest assignments from the managers.
 //!
-//! One thread writes. A write that somebody waits for is on disk when it is acknowledged; others linger for some
-//! milliseconds, so that what follows them rides in the same fsync: a container that is started, ends and is removed at
-//! once costs two. What a killed daemon had not written yet is found again by looking at shims and directories.
+//! A single thread performs all writes. An awaited write is on disk when it is acknowledged. Other writes are delayed
+//! by a few milliseconds so that later writes share their fsync: a container that starts, exits and is removed
+//! immediately costs two fsyncs. If the daemon is killed before a write, the next daemon recovers the state from shims
+//! and directories.
 
 mod assigned;
 mod codec;
@@ -27,36 +28,35 @@ use writer::{Change, Key, Writer};
 
 pub use assigned::with_all_contents;
 
-/// Format of the whole file.
+/// The format version of the database file.
 pub(crate) const FORMAT: u64 = 1;
-/// Format of each record.
+/// The format version of each record.
 pub(crate) const RECORD_FORMAT: u32 = 1;
-/// Bytes of pages kept in memory: the records are in memory anyway.
+/// The size of the page cache, in bytes. It is small because all records are held in memory anyway.
 const CACHE: usize = 1 << 20;
 
 pub(crate) const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
 pub(crate) const CONTAINERS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("containers");
 pub(crate) const VOLUMES: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("volumes");
-/// The node's own networks; databases of the first releases lack the table.
+/// The table of local-scope networks. Databases from the first releases do not have it.
 pub(crate) const LOCAL_NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("local_networks");
 pub(crate) const NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("networks");
 
-/// Everything that was in the database when it was opened.
+/// The contents of the database at the time it was opened.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// Containers.
     pub containers: Vec<Record>,
-    /// Volumes by name.
+    /// The volumes, keyed by name.
     pub volumes: BTreeMap<String, VolumeRecord>,
-    /// Networks, endpoints and other nodes of the last assignments.
+    /// The networks, endpoints and peer nodes from the latest assignments.
     pub networks: Assignments,
-    /// All of the last assignments, the tasks without their statuses; `None` if none were kept.
+    /// The complete latest assignments, without task statuses. `None` if none were stored.
     pub assigned: Option<Assignments>,
-    /// Networks that the node keeps.
+    /// The node's local-scope networks.
     pub local_networks: BTreeMap<NetworkId, LocalNetwork>,
 }
 
-/// The open database.
+/// A handle to the open database.
 #[derive(Debug)]
 pub struct Db {
     writer: Writer,
@@ -68,10 +68,11 @@ fn open_file(path: &Path) -> std::result::Result<Database, redb::DatabaseError> 
 }
 
 impl Db {
-    /// Opens or makes the database and reads all of it.
+    /// Opens or creates the database and reads all of its contents.
     ///
     /// # Errors
-    /// [`Error::Format`] if a later version wrote it, [`Error::Damaged`] naming the record, [`Error::Database`].
+    /// Returns [`Error::Format`] if a later version wrote the database, [`Error::Damaged`] if a record is corrupt, or
+    /// [`Error::Database`].
     pub fn open(path: &Path) -> Result<(Self, Contents)> {
         let fail = |reason: String| Error::Database { path: path.into(), reason };
         let database = open_file(path).map_err(|error| fail(error.to_string()))?;
@@ -86,41 +87,41 @@ impl Db {
         Ok((Self { writer: Writer::start(database, path.into())?, assigned: Mutex::new(assigned) }, contents))
     }
 
-    /// Writes a container and its volumes, durably when this returns.
+    /// Writes a container and its volumes. They are on disk when this returns.
     ///
     /// # Errors
-    /// [`Error::Database`].
+    /// Returns [`Error::Database`] if the write fails.
     pub async fn create_container(&self, record: &Record, volumes: &[VolumeRecord]) -> Result<()> {
         self.writer.write_durably(with_volumes(record, volumes)).await
     }
 
-    /// Writes a container and its volumes soon, and together: a volume that no container's record names would stay.
+    /// Queues an atomic write of a container and its volumes. A volume saved without its container's record would leak.
     pub fn save_with_volumes(&self, record: &Record, volumes: &[VolumeRecord]) {
         self.writer.write(with_volumes(record, volumes));
     }
 
-    /// Writes a container soon.
+    /// Queues a write of a container record.
     pub fn save_container(&self, record: &Record) {
         self.writer.write(vec![(Key::container(record.id), Some(codec::container(record)))]);
     }
 
-    /// Forgets a container soon.
+    /// Queues the deletion of a container record.
     pub fn delete_container(&self, id: ContainerId) {
         self.writer.write(vec![(Key::container(id), None)]);
     }
 
-    /// Writes a volume soon.
+    /// Queues a write of a volume record.
     pub fn save_volume(&self, record: &VolumeRecord) {
         self.writer.write(vec![(Key::volume(&record.name), Some(codec::volume(record)))]);
     }
 
-    /// Forgets a volume soon.
+    /// Queues the deletion of a volume record.
     pub fn delete_volume(&self, name: &str) {
         self.writer.write(vec![(Key::volume(name), None)]);
     }
 
-    /// Writes soon what has changed of the tasks that are assigned. What their secrets and configs hold is sealed, and kept only if
-    /// `with_contents`.
+    /// Queues a write of the changes to the assigned tasks. Secret and config payloads are encrypted, and stored only
+    /// if `with_contents` is true.
     pub fn save_assigned(&self, assignments: &Assignments, with_contents: bool) {
         let mut assigned = self.assigned.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = assigned.change(assignments, with_contents);
@@ -129,28 +130,29 @@ impl Db {
         }
     }
 
-    /// Writes what containers need of the network to start with no manager: networks, endpoints, other nodes.
+    /// Queues a write of the network state that containers need to start without a manager: networks, endpoints and
+    /// peer nodes.
     pub fn save_networks(&self, assignments: &Assignments) {
         self.writer.write(vec![(Key::networks(), Some(codec::networks(assignments)))]);
     }
 
-    /// Writes one of the node's own networks, durably when this returns.
+    /// Writes a local-scope network. It is on disk when this returns.
     ///
     /// # Errors
-    /// [`Error::Database`].
+    /// Returns [`Error::Database`] if the write fails.
     pub async fn create_network(&self, network: &LocalNetwork) -> Result<()> {
         self.writer.write_durably(vec![(Key::local_network(network.id), Some(codec::local_network(network)))]).await
     }
 
-    /// Forgets one of the node's own networks soon.
+    /// Queues the deletion of a local-scope network.
     pub fn delete_network(&self, id: NetworkId) {
         self.writer.write(vec![(Key::local_network(id), None)]);
     }
 
-    /// Waits until everything asked for so far is on disk.
+    /// Waits until all queued writes are on disk.
     ///
     /// # Errors
-    /// [`Error::Database`].
+    /// Returns [`Error::Database`] if a write fails.
     pub async fn flush(&self) -> Result<()> {
         self.writer.flush().await
     }
@@ -200,7 +202,8 @@ fn read(database: &Database, path: &Path) -> Result<Contents> {
     Ok(contents)
 }
 
-/// All rows of a table. A row that cannot be read ends the start: to go on without it would orphan what it stands for.
+/// Reads all rows of a table. An unreadable row aborts startup, because skipping it would orphan the resource that it
+/// describes.
 fn rows<W: Message + Default, T>(
     database: &Database,
     path: &Path,
@@ -225,5 +228,5 @@ fn rows<W: Message + Default, T>(
     Ok(rows)
 }
 
-/// Where a database was, for messages.
+/// The path of the database file, used in error messages.
 pub(crate) type Location = PathBuf;

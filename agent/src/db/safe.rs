@@ -1,5 +1,7 @@
-//! What secrets and configs hold, sealed with a key that is in a file of its own (mode 0600), as a manager's key is: no secret is on disk in
-//! the clear, and without the file nothing of them can be read any more.
+//! Encrypts secrets and configs at rest.
+//!
+//! The key is stored in a separate file with mode 0600, like a manager's key. No secret is written to disk in
+//! plaintext, and deleting the key file makes all stored payloads unreadable.
 
 use std::path::{Path, PathBuf};
 
@@ -9,11 +11,11 @@ use ring::rand::{SecureRandom, SystemRandom};
 use crate::identity::write_durably;
 use crate::{Error, Result};
 
-/// Name of the file beside the database.
+/// The name of the key file, which is in the same directory as the database.
 const FILE: &str = "contents.key";
 const FIRST_LINE: &str = "orca-contents-key 1";
 
-/// Seals contents; has no key until something is to be sealed.
+/// Encrypts and decrypts secret and config payloads. The key is created on first use.
 pub struct Safe {
     path: PathBuf,
     sealer: Option<Sealer>,
@@ -26,10 +28,10 @@ impl std::fmt::Debug for Safe {
 }
 
 impl Safe {
-    /// The one beside this database.
+    /// Loads the key file next to `database`, if it exists.
     ///
     /// # Errors
-    /// [`Error::Damaged`] for a key file that is none, [`Error::Io`].
+    /// Returns [`Error::Damaged`] if the key file is invalid, or [`Error::Io`] if it cannot be read.
     pub fn beside(database: &Path) -> Result<Self> {
         let path = database.with_file_name(FILE);
         let sealer = match std::fs::read_to_string(&path) {
@@ -43,15 +45,15 @@ impl Safe {
         Ok(Self { path, sealer })
     }
 
-    /// Whether something may be sealed with it.
+    /// Returns whether a key exists, which means that encrypted data may be stored.
     pub fn has_key(&self) -> bool {
         self.sealer.is_some()
     }
 
-    /// Encrypts what stands in the row of this name.
+    /// Encrypts `content` for the row named `row`, creating the key if necessary.
     ///
     /// # Errors
-    /// If there is no key and none can be written.
+    /// Fails if there is no key and the key file cannot be written.
     pub fn seal(&mut self, row: &str, content: &[u8]) -> Result<Vec<u8>> {
         let sealer = match &mut self.sealer {
             Some(sealer) => sealer,
@@ -60,19 +62,19 @@ impl Safe {
         sealer.seal(row.as_bytes(), content).map_err(|flaw| unusable(&self.path, flaw))
     }
 
-    /// Decrypts what stands in the row of this name.
+    /// Decrypts the contents of the row named `row`.
     ///
     /// # Errors
-    /// Without its key, and for another row's or a damaged one.
+    /// Fails if the key is missing, or if the data is corrupt or belongs to another row.
     pub fn open(&self, row: &str, sealed: &[u8]) -> Result<Vec<u8>> {
         let opened = self.sealer.as_ref().ok_or(Flaw::Key).and_then(|sealer| sealer.open(row.as_bytes(), sealed));
         opened.map_err(|flaw| unusable(&self.path, flaw))
     }
 
-    /// Throws the key away: whatever is left of sealed rows stays closed.
+    /// Deletes the key, which makes any remaining encrypted rows unreadable.
     ///
     /// # Errors
-    /// [`Error::Io`].
+    /// Returns [`Error::Io`] if the key file cannot be removed.
     pub fn forget(&mut self) -> Result<()> {
         self.sealer = None;
         match std::fs::remove_file(&self.path) {

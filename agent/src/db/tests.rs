@@ -19,7 +19,7 @@ pub(crate) fn record() -> Record {
     Record {
         id: ContainerId::from_random([0xab; 32]),
         name: "web-1".into(),
-        // What the first release wrote for "no driver named".
+        // The first release wrote this log configuration when no driver was specified.
         spec: ContainerSpec {
             image: "orca/demo".into(),
             tty: true,
@@ -181,7 +181,7 @@ async fn networks_are_kept_and_secrets_are_not() {
     let (_db, contents) = Db::open(&path).unwrap();
     let read = contents.networks;
     assert_eq!(read.networks, assignments.networks);
-    // A daemon that starts while no manager can be reached goes on with the mesh as it was.
+    // A daemon that starts without a reachable manager keeps using the stored mesh configuration.
     assert_eq!((read.peers, read.data_path_port), (assignments.peers, Some(2378)));
     assert!(read.secrets.is_empty());
 }
@@ -248,10 +248,10 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
         assert_eq!(kept.tasks, [&one, &other].map(|task| (task.id, plain(task).into())).into());
         assert_eq!((&kept.secrets, &kept.configs), (&assigned.secrets, &assigned.configs));
         assert_eq!(with_all_contents(&kept), kept);
-        // A task's reports come back with every change of the state: they change nothing here.
+        // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
         assert!(db.assigned.lock().unwrap().change(&assigned, true).is_empty());
-        // Managers are locked from now on: what was sealed stays closed, and tasks that need it wait.
+        // Simulate enabling autolock: the key is deleted, and tasks that need secrets have to wait.
         assigned.tasks.remove(&other.id);
         db.save_assigned(&assigned, false);
         db.flush().await.unwrap();
@@ -261,7 +261,7 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
     let kept = contents.assigned.unwrap();
     assert_eq!(kept.tasks, [(one.id, plain(&one).into())].into());
     assert!(kept.secrets.is_empty() && kept.configs.is_empty() && with_all_contents(&kept).tasks.is_empty());
-    // Nothing assigned is not the same as nothing known.
+    // Empty assignments are different from no stored assignments.
     db.save_assigned(&Assignments::default(), true);
     drop(db);
     assert_eq!(Db::open(&path).unwrap().1.assigned, Some(Assignments::default()));
@@ -337,7 +337,7 @@ fn the_golden_record_of_format_1_is_read() {
     let bytes = std::fs::read(GOLDEN).unwrap();
     let wire = Message::decode(bytes.as_slice()).unwrap();
     assert_eq!(codec::read_container(wire).unwrap(), record());
-    // What is written now is the same, so the file can be made anew only by a new format.
+    // The encoding must stay the same. Only a new format version may change the golden file.
     assert_eq!(codec::container(&record()), bytes);
 }
 
@@ -345,7 +345,7 @@ fn table_named(name: &str) -> TableDefinition<'_, &'static str, &'static [u8]> {
     TableDefinition::new(name)
 }
 
-/// A line `TABLE KEY HEX` for each row of assignments and networks.
+/// Dumps the assignment and network tables, with one `TABLE KEY HEX` line per row.
 fn dump(path: &Path) -> String {
     let database = open_file(path).unwrap();
     let transaction = database.begin_read().unwrap();
@@ -361,7 +361,7 @@ fn dump(path: &Path) -> String {
     lines.concat()
 }
 
-/// Makes a database of such lines.
+/// Creates a database from the output of `dump`.
 fn restore(path: &Path, lines: &str) {
     let database = open_file(path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -376,7 +376,7 @@ fn restore(path: &Path, lines: &str) {
     transaction.commit().unwrap();
 }
 
-/// `ORCA_BLESS=1` writes the files only where there are none: another format gets others.
+/// `ORCA_BLESS=1` writes the golden files only if they do not exist. A new format version gets new files.
 #[tokio::test]
 async fn the_golden_assignments_and_networks_of_format_1_are_read() {
     let [golden, key] = ["assigned-1.txt", "contents-key-1.txt"].map(|name| Path::new(GOLDEN).with_file_name(name));
@@ -431,7 +431,7 @@ fn later_formats_and_damage_are_refused_by_name() {
     assert!(matches!(Db::open(&path), Err(Error::Format { found: 9, .. })));
 }
 
-/// A small file system, gone again at the test's end.
+/// A small tmpfs that is unmounted when dropped.
 struct Small(tempfile::TempDir);
 
 impl Small {
@@ -457,14 +457,14 @@ async fn a_disk_that_was_full_is_got_over_without_a_new_daemon() {
         let (db, _) = Db::open(&path).unwrap();
         let mut record = record();
         db.create_container(&record, &[]).await.unwrap();
-        // Records that need pages of their own, until the file cannot grow.
+        // Fill the disk, then write a record that is large enough to need new pages.
         let mut full = File::create(&ballast).unwrap();
         while full.write_all(&[0; 4096]).is_ok() {}
         drop(full);
         record.labels = (0..4000).map(|index| (format!("label-{index}"), "x".repeat(500))).collect();
         let error = db.create_container(&record, &[]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
-        // The reason is still told, not that there was one before.
+        // The second failure must also report the real cause, not just that an earlier write failed.
         let error = db.create_container(&record, &[]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
         std::fs::remove_file(&ballast).unwrap();

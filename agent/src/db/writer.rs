@@ -1,4 +1,4 @@
-//! The one thread that writes.
+//! The database's writer thread.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 use super::{ASSIGNED, CONTAINERS, LOCAL_NETWORKS, Location, NETWORKS, VOLUMES};
 use crate::{Error, Result};
 
-/// How long a write that nobody waits for lingers.
+/// How long a write that is not awaited is delayed, so that it can be batched.
 const LINGER: Duration = Duration::from_millis(25);
-/// When to try again after a failed commit, as on a full disk.
+/// The delay before retrying a failed commit, for example on a full disk.
 const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ enum Table {
     Assigned,
 }
 
-/// Which row.
+/// The table and key of a row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Table, String);
 
@@ -63,16 +63,16 @@ impl Key {
 
 type Acknowledge = oneshot::Sender<std::result::Result<(), String>>;
 
-/// What becomes of a row; `None` deletes it.
+/// A row and its new value. `None` deletes the row.
 pub type Change = (Key, Option<Vec<u8>>);
 
 struct Message {
-    /// They are on disk together or not at all.
+    /// The changes, which are committed atomically.
     changes: Vec<Change>,
     acknowledge: Option<Acknowledge>,
 }
 
-/// Hands rows to the writing thread.
+/// A handle that sends changes to the writer thread.
 #[derive(Debug)]
 pub struct Writer {
     sender: Option<Sender<Message>>,
@@ -89,12 +89,12 @@ impl Writer {
         Ok(Self { sender: Some(sender), thread: Some(thread), location })
     }
 
-    /// Writes rows soon.
+    /// Queues changes without waiting for them to be written.
     pub fn write(&self, changes: Vec<Change>) {
         self.send(Message { changes, acknowledge: None });
     }
 
-    /// Writes rows; they are on disk when this returns.
+    /// Writes changes and waits until they are on disk.
     pub async fn write_durably(&self, changes: Vec<Change>) -> Result<()> {
         let (acknowledge, done) = oneshot::channel();
         self.send(Message { changes, acknowledge: Some(acknowledge) });
@@ -102,13 +102,13 @@ impl Writer {
         done.map_err(|reason| Error::Database { path: self.location.clone(), reason })
     }
 
-    /// Waits for all rows so far.
+    /// Waits until all queued changes are on disk.
     pub async fn flush(&self) -> Result<()> {
         self.write_durably(Vec::new()).await
     }
 
     fn send(&self, message: Message) {
-        // Without its thread nothing can be written; who waits for an acknowledgement is told.
+        // If the thread has exited, the message is dropped and a caller that awaits it gets an error.
         if let Some(sender) = &self.sender {
             let _ = sender.send(message);
         }
@@ -116,7 +116,7 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// Writes what is left before the database closes.
+    /// Writes all pending changes before the database is closed.
     fn drop(&mut self) {
         self.sender = None;
         if let Some(thread) = self.thread.take() {
@@ -125,14 +125,15 @@ impl Drop for Writer {
     }
 }
 
-/// The database; gone after an error until it is opened anew.
+/// The database file. It is closed after an error and reopened by the next commit.
 struct Disk {
     path: Location,
     database: Option<Database>,
 }
 
 impl Disk {
-    /// Writes rows. After an I/O error redb refuses everything, room on the disk or not, until its file is opened again.
+    /// Commits the pending changes. After an I/O error, redb rejects every operation until the file is reopened, even
+    /// if disk space is available again.
     fn commit(&mut self, pending: &BTreeMap<Key, Option<Vec<u8>>>) -> std::result::Result<(), Box<redb::Error>> {
         let database = match self.database.take() {
             Some(database) => database,
@@ -176,7 +177,7 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
             }
         };
         for acknowledge in waiting.drain(..) {
-            // Who has stopped waiting needs no answer.
+            // The caller may have stopped waiting.
             let _ = acknowledge.send(done.clone());
         }
         if ended {

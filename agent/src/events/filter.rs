@@ -1,11 +1,12 @@
-//! Which events a listener wants: values of one key are alternatives, but for labels, and keys must all fit. Pure.
+//! Event filters. An event must match every key, and at least one value of each key. For `label`, it must match all
+//! values. Pure.
 
 use std::collections::BTreeMap;
 
 use super::{Happening, Kind};
 use crate::{Error, Result};
 
-/// Values by key.
+/// A set of event filters: the accepted values for each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, Vec<String>>);
 
@@ -27,10 +28,10 @@ const KEYS: &[&str] = &[
 ];
 
 impl Filters {
-    /// Checked filters.
+    /// Validates and wraps the given filters.
     ///
     /// # Errors
-    /// [`Error::EventFilter`] for a key that there is not.
+    /// Returns [`Error::EventFilter`] for an unknown key.
     pub fn new(filters: BTreeMap<String, Vec<String>>) -> Result<Self> {
         match filters.keys().find(|key| !KEYS.contains(&key.as_str())) {
             Some(key) => Err(Error::EventFilter { key: key.clone(), known: KEYS.join(", ") }),
@@ -38,7 +39,7 @@ impl Filters {
         }
     }
 
-    /// Whether the listener wants it.
+    /// Returns whether `event` passes the filters.
     pub fn fit(&self, event: &Happening) -> bool {
         self.0.iter().all(|(key, values)| match key.as_str() {
             "label" => values.iter().all(|value| fits(key, value, event)),
@@ -51,7 +52,7 @@ fn fits(key: &str, value: &str, event: &Happening) -> bool {
     let attribute = |key: &str| event.attributes.get(key).map(String::as_str);
     let names = |kind: Kind| {
         let name = attribute("name").unwrap_or_default();
-        // As in Docker, the beginning of a name will do.
+        // As in Docker, a name prefix also matches.
         event.kind == kind && (event.id.starts_with(value) || name.starts_with(value.trim_start_matches('/')))
     };
     match key {
@@ -76,7 +77,7 @@ fn fits(key: &str, value: &str, event: &Happening) -> bool {
             Some((key, value)) => attribute(key) == Some(value),
             None => attribute(value).is_some(),
         },
-        // There are no events of these kinds.
+        // The only remaining key is `plugin`, and Orca emits no plugin events.
         _ => false,
     }
 }

@@ -1,10 +1,10 @@
-//! Which events a move of a container's machine is. Pure.
+//! Derives Docker events from the state transitions of a container. Pure.
 
 use model::Health;
 
 use crate::task::{Exit, Machine, Stage};
 
-/// What events are about, before or after a move.
+/// The parts of a container's state that events depend on, captured before or after a transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
     starting: bool,
@@ -16,11 +16,11 @@ pub struct Look {
     exit: Option<Exit>,
 }
 
-/// An action and what belongs to it.
+/// An event action and its attributes.
 pub type Happened = (String, Vec<(&'static str, String)>);
 
 impl Look {
-    /// The machine as it is.
+    /// Captures the current state of `machine`.
     pub fn of(machine: &Machine) -> Self {
         Self {
             starting: machine.stage() == Stage::Starting,
@@ -34,7 +34,7 @@ impl Look {
     }
 }
 
-/// What has happened between two looks, in Docker's order.
+/// Returns the events for the transition from `before` to `after`, in Docker's order.
 pub fn happened(before: Look, after: Look) -> Vec<Happened> {
     let mut found: Vec<Happened> = Vec::new();
     let mut plain = |action: &str| found.push((action.to_owned(), Vec::new()));
@@ -48,7 +48,7 @@ pub fn happened(before: Look, after: Look) -> Vec<Happened> {
             plain(&format!("health_status: {health}"));
         }
     }
-    // A start that has failed is no run that has ended.
+    // A failed start does not emit `die`, because the container never ran.
     if let Some(exit) = after.exit.filter(|exit| after.exit != before.exit && exit.started_at.is_set()) {
         if exit.oom_killed {
             plain("oom");

@@ -1,6 +1,9 @@
-//! What happens on the node, as `docker events` tells it: the last of it in memory, the rest to those who listen.
+//! The node's events, in the format of `docker events`. Recent events are kept in memory, and new events are streamed
+//! to subscribers.
 //!
-//! - [`life`]: what a move of a container's machine means · [`filter`]: what a listener wants, both pure
+//! Both submodules are pure:
+//! - [`life`]: derives events from container state transitions
+//! - [`filter`]: matches events against a subscriber's filters
 
 pub mod filter;
 pub mod life;
@@ -14,38 +17,31 @@ use tokio::sync::broadcast;
 use crate::clock;
 use crate::containers::{BUILD_LABEL, Record};
 
-/// Events that are kept for those who ask for the past.
+/// The maximum number of events in the history.
 const KEPT: usize = 4096;
-/// Bytes of events that are kept. Every event of a container repeats the labels of its image.
+/// The maximum size of the history, in bytes. It is needed because every container event repeats the labels of the
+/// container's image.
 const KEPT_BYTES: usize = 16 << 20;
-/// Events that a slow listener may be behind before it misses some.
+/// The number of events that a slow subscriber can lag behind before it loses some.
 const BACKLOG: usize = 4096;
 
-/// What an event is about.
+/// The type of object that an event refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A container.
     Container,
-    /// An image.
     Image,
-    /// A volume.
     Volume,
-    /// A network.
     Network,
-    /// A service; this and what follows only managers tell of.
+    /// A service. Only managers emit service, node, secret and config events.
     Service,
-    /// A node.
     Node,
-    /// A secret.
     Secret,
-    /// A config.
     Config,
-    /// The daemon itself.
     Daemon,
 }
 
 impl Kind {
-    /// Docker's word.
+    /// Returns Docker's name for this event type.
     pub fn word(self) -> &'static str {
         match self {
             Self::Container => "container",
@@ -60,7 +56,7 @@ impl Kind {
         }
     }
 
-    /// The kind of this word.
+    /// Parses Docker's name for an event type.
     pub fn of_word(word: &str) -> Option<Self> {
         let all = [
             Self::Container,
@@ -76,7 +72,7 @@ impl Kind {
         all.into_iter().find(|kind| kind.word() == word)
     }
 
-    /// Docker's word for who tells of it.
+    /// Returns Docker's scope for this event type: `local` or `swarm`.
     pub fn scope(self) -> &'static str {
         match self {
             Self::Container | Self::Image | Self::Volume | Self::Network | Self::Daemon => "local",
@@ -85,18 +81,18 @@ impl Kind {
     }
 }
 
-/// Something that has happened.
+/// An event, as shown by `orca events`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// When.
+    /// The time at which the event occurred.
     pub at: Timestamp,
-    /// To what kind of thing.
+    /// The type of the affected object.
     pub kind: Kind,
-    /// What: `start`, `die`, `health_status: healthy`.
+    /// The action, such as `start`, `die` or `health_status: healthy`.
     pub action: String,
-    /// To which.
+    /// The ID of the affected object.
     pub id: String,
-    /// Its name, image, labels, and what belongs to the action.
+    /// The object's name, image and labels, plus attributes specific to the action.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -127,7 +123,7 @@ impl History {
     }
 }
 
-/// What happens on the node.
+/// The node's event log: a bounded history and a live stream.
 #[derive(Debug)]
 pub struct Events {
     history: Mutex<History>,
@@ -141,18 +137,18 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Notes that something has happened now.
+    /// Records an event with the current time.
     pub fn record(&self, kind: Kind, action: impl Into<String>, id: impl Into<String>, more: &[(&str, String)]) {
         let attributes = more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
         self.note(kind, action.into(), id.into(), attributes);
     }
 
-    /// Notes that an image was pulled or pushed: unlike other events of images, these are Docker's by name.
+    /// Records an image pull or push. As in Docker, these events identify the image by name, unlike other image events.
     pub fn of_transfer(&self, action: &str, reference: &image::Reference) {
         self.record(Kind::Image, action, reference.familiar(), &[("name", reference.familiar_name())]);
     }
 
-    /// Notes that something has happened to a container now. Those of builds are nobody's.
+    /// Records a container event. Events of build containers are dropped.
     pub fn of_container(&self, record: &Record, action: impl Into<String>, more: &[(&str, String)]) {
         if record.labels.contains_key(BUILD_LABEL) {
             return;
@@ -166,14 +162,15 @@ impl Events {
 
     fn note(&self, kind: Kind, action: String, id: String, attributes: BTreeMap<String, String>) {
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        // Under the lock, so that times never go back from one event to the next.
+        // Read the clock under the lock, so that events are ordered by time.
         let happening = Arc::new(Happening { at: clock::wall(), kind, action, id, attributes });
         history.push(happening.clone());
-        // Nobody need listen.
+        // It is fine if there are no subscribers.
         let _ = self.sender.send(happening);
     }
 
-    /// What has happened since then (nothing if no time is given), and what happens from now on: none is missed between.
+    /// Returns the past events since `since` (none if it is `None`) and a receiver for future events. No event is lost
+    /// between the two.
     pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<Happening>>, broadcast::Receiver<Arc<Happening>>) {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let past = since.map(|since| history.events.iter().filter(|event| event.at >= since).cloned().collect());

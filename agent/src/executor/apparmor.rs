@@ -1,4 +1,5 @@
-//! AppArmor profiles that containers have, and Docker's, which is loaded for those that name none. (apparmor.d(5))
+//! Checks that AppArmor profiles are loaded, and loads Docker's default profile for containers that do not specify one
+//! (apparmor.d(5)).
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,26 +10,25 @@ use std::time::{Duration, Instant};
 use crate::bundle::DEFAULT_PROFILE;
 use crate::{Error, Result};
 
-/// Whether the kernel heeds it.
+/// The file that reports whether AppArmor is enabled in the kernel.
 const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
-/// What is loaded: lines of `NAME (MODE)`.
+/// The file that lists the loaded profiles, one `NAME (MODE)` per line.
 const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
-/// The compiler of profiles, which comes with every distribution that has AppArmor.
+/// The possible paths of the profile compiler, which ships with every distribution that has AppArmor.
 const PARSERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
-/// How long it may take.
+/// The timeout for `apparmor_parser`.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The rules.
+/// The source of the default profile.
 const RULES: &str = include_str!("apparmor/docker-default");
 
-/// Whether AppArmor is active.
+/// Returns whether AppArmor is enabled.
 pub fn is_active() -> bool {
     fs::read_to_string(ENABLED).is_ok_and(|text| text.trim() == "Y") && Path::new(LOADED).exists()
 }
 
-/// Sees to it that the default profile is loaded, and tells whether it is. Blocks.
+/// Loads the default profile if necessary, and returns whether it is loaded. Blocks.
 ///
-/// # Errors
-/// None: a node whose AppArmor has no compiler of profiles runs containers without, as Docker does.
+/// This never fails. As in Docker, a node without `apparmor_parser` runs containers without a profile.
 pub fn load() -> Result<bool> {
     let loaded = ready(DEFAULT_PROFILE);
     if let Err(error) = &loaded {
@@ -37,10 +37,10 @@ pub fn load() -> Result<bool> {
     Ok(loaded.is_ok())
 }
 
-/// Refuses a profile that the kernel does not have; the default one is loaded. Blocks.
+/// Checks that `profile` is loaded in the kernel. The default profile is loaded on demand. Blocks.
 ///
 /// # Errors
-/// [`Error::Spec`] naming it, [`Error::Io`].
+/// Returns [`Error::Spec`] if the profile is unavailable, or [`Error::Io`].
 pub fn ready(profile: &str) -> Result<()> {
     let loaded = fs::read_to_string(LOADED).map_err(Error::io("read", LOADED))?;
     if loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)) {
@@ -56,15 +56,15 @@ pub fn ready(profile: &str) -> Result<()> {
     parse(parser).map_err(|reason| refused(format!("it can't be loaded: {parser}: {reason}")))
 }
 
-/// Has the rules compiled and loaded, by a program that may hang.
+/// Compiles and loads the default profile with `parser`, killing the parser if it hangs.
 fn parse(parser: &str) -> std::result::Result<(), String> {
     let mut command = Command::new(parser);
-    // Whatever is in the cache may be of another kernel.
+    // The cache may have been built for another kernel.
     command.args(["--skip-cache", "--replace"]).current_dir("/");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| error.to_string())?;
     if let Some(mut stdin) = child.stdin.take() {
-        // They fit into a pipe; one that does not read them says why.
+        // The profile fits in the pipe buffer. A parser that does not read it reports the reason on stderr.
         let _ = stdin.write_all(RULES.as_bytes());
     }
     let deadline = Instant::now() + PATIENCE;

@@ -1,4 +1,4 @@
-//! Writes what a shim is given: config.json and shim.json.
+//! Writes a container's bundle: the `config.json` and `shim.json` that the shim reads.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::containers::{BUILD_LABEL, Record};
 use crate::mounts::{self, Names, Sources};
 use crate::{Error, Result};
 
-/// An OCI configuration, and what the shim must know about it.
+/// An OCI configuration and the additional settings that the shim needs for it.
 struct RuntimeConfig {
     config: oci_spec::runtime::Spec,
     users: Option<Users>,
@@ -25,7 +25,7 @@ struct RuntimeConfig {
 }
 
 impl Executor {
-    /// Writes the bundle of one run. Blocks.
+    /// Writes the bundle for one run of a container. Blocks.
     pub(super) fn write_bundle(&self, record: &Record, peers: Peers, generation: u64) -> Result<()> {
         let image = self.images.get(&record.image_id)?;
         let lower = self.container_layers(record, &image)?;
@@ -59,7 +59,7 @@ impl Executor {
         if !lower.is_empty() {
             return Ok(lower);
         }
-        // An image without layers: overlayfs wants one all the same.
+        // overlayfs needs at least one lower directory, even if the image has no layers.
         let empty = self.paths.data().join("empty-layer");
         fs::create_dir_all(&empty).map_err(Error::io("make", &empty))?;
         Ok(vec![empty])
@@ -75,7 +75,7 @@ impl Executor {
     ) -> Result<RuntimeConfig> {
         let run = &image.config.config;
         let spec = &record.spec;
-        // Whoever administers the node may have unloaded it since.
+        // An administrator may have unloaded the profile since it was last checked.
         bundle::apparmor_profile(spec, &self.host).map_or(Ok(()), super::apparmor::ready)?;
         let database = mounts::user_database(root)?;
         let user = database.resolve(spec.user.as_deref().unwrap_or(&run.user))?;
@@ -126,7 +126,7 @@ impl Executor {
         mounts.extend(cdi::mounts(&edits)?);
         let mut devices = devices::devices(&record.spec)?;
         let prepared = cdi::devices(&edits, (user.uid, user.gid))?;
-        // Of two nodes at one place the one that the vendor describes counts.
+        // If two devices have the same target, the CDI device wins.
         devices.retain(|device| !prepared.iter().any(|own| own.target == device.target));
         devices.extend(prepared);
         let block_devices = devices::block_devices(&record.spec)?;
@@ -161,13 +161,14 @@ impl Executor {
         Ok(RuntimeConfig { config, users, group_add: groups })
     }
 
-    /// Below the node's own cgroup, or where the user wants it.
+    /// Returns the container's cgroup path, which is below the node's cgroup unless `--cgroup-parent` is an absolute
+    /// path.
     pub(super) fn cgroup_path(&self, record: &Record) -> PathBuf {
         let parent = record.spec.cgroup_parent.as_deref().unwrap_or_default();
         self.cgroup.join(parent).join(record.id.to_string())
     }
 
-    /// The program that makes the container; `None` is the built-in runtime.
+    /// Returns the path of the container's OCI runtime, or `None` for the built-in runtime.
     fn runtime(&self, record: &Record) -> Result<Option<PathBuf>> {
         match record.spec.runtime.as_deref() {
             None | Some(bundle::BUILT_IN_RUNTIME) => Ok(None),
@@ -234,7 +235,8 @@ impl Executor {
 }
 
 impl Executor {
-    /// Brings `hosts` and `resolv.conf` of a container that runs to its networks. What it wrote there itself stays.
+    /// Updates a running container's `hosts` and `resolv.conf` after its networks have changed. Lines that the
+    /// container added to `hosts` are preserved.
     pub async fn rename(&self, before: &Record, after: &Record) -> Result<()> {
         let host_network = after.network == NetworkMode::Host;
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);

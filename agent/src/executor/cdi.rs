@@ -1,4 +1,4 @@
-//! The node's device specifications on disk, and the devices that they name.
+//! Loads the node's CDI specifications from disk and looks up the devices that they describe.
 
 use std::fs;
 use std::io::Read;
@@ -11,16 +11,16 @@ use crate::bundle::cdi::{DeviceNode, Edits, Mount, Registry};
 use crate::bundle::{HostDevice, MountPoint};
 use crate::{Error, Result};
 
-/// Where they are, the directory that stands above all others last.
+/// The default CDI directories, in increasing order of precedence.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// Largest file that is read, in bytes, and how many there are in a directory.
+/// The maximum size of a CDI file in bytes, and the maximum number of files per directory.
 const FILE_MAX: u64 = 4 << 20;
 const FILES_MAX: usize = 256;
 
-/// What the requests come to on this node now.
+/// Resolves device requests against the CDI files that are currently on disk.
 ///
 /// # Errors
-/// Which device cannot be had, and why.
+/// Returns an error that names the unavailable device and the reason.
 pub fn edits(requests: &[DeviceRequest], directories: &[PathBuf]) -> Result<Edits> {
     if requests.is_empty() {
         return Ok(Edits::default());
@@ -28,7 +28,8 @@ pub fn edits(requests: &[DeviceRequest], directories: &[PathBuf]) -> Result<Edit
     registry(directories).edits(requests)
 }
 
-/// The devices that `RUN --device` means on this node now, as [`Registry::chosen`] has it; none where there are none.
+/// Resolves a `RUN --device` argument against the CDI files that are currently on disk. The result is empty if no
+/// device matches. See [`Registry::chosen`].
 pub fn chosen(wanted: &str, directories: &[PathBuf]) -> Vec<String> {
     registry(directories).chosen(wanted)
 }
@@ -42,7 +43,7 @@ fn registry(directories: &[PathBuf]) -> Registry {
 }
 
 fn read_directory(number: usize, directory: &Path, registry: &mut Registry) {
-    // A directory that isn't there has no devices.
+    // Treat a missing directory as empty.
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|ending| ending == "json" || ending == "yaml"));
@@ -64,7 +65,7 @@ fn read_directory(number: usize, directory: &Path, registry: &mut Registry) {
     }
 }
 
-/// The devices, whose numbers are the host's where the file doesn't say.
+/// Looks up the host devices for the CDI device nodes. Device numbers that the CDI file omits are taken from the host.
 pub fn devices(edits: &Edits, (uid, gid): (u32, u32)) -> Result<Vec<HostDevice>> {
     edits.devices.iter().map(|node| device(node, (uid, gid))).collect()
 }
@@ -84,14 +85,14 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     }
     Ok(HostDevice {
         mode: node.file_mode.unwrap_or(found.mode),
-        // CDI: who doesn't say means the container's user, unless that is root.
+        // Per the CDI specification, the owner defaults to the container's user, unless that user is root.
         uid: node.uid.unwrap_or(if uid == 0 { found.uid } else { uid }),
         gid: node.gid.unwrap_or(if gid == 0 { found.gid } else { gid }),
         ..found
     })
 }
 
-/// The mounts; what is missing on the host is named.
+/// Converts the CDI mounts to bind mounts. Fails with the path if a source does not exist on the host.
 pub fn mounts(edits: &Edits) -> Result<Vec<MountPoint>> {
     edits.mounts.iter().map(mount).collect()
 }

@@ -1,4 +1,4 @@
-//! The host's devices that a container gets, and the numbers of those that it has limits on.
+//! Looks up the host devices that a container uses, and the numbers of the block devices that it has I/O limits on.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,12 +9,14 @@ use model::ContainerSpec;
 use crate::bundle::{DeviceNumbers, HostDevice, limited_devices};
 use crate::{Error, Result};
 
-/// Directories of /dev that are file systems of their own in a container, and names that it gets of its own.
+/// The entries of `/dev` that are never copied from the host, because a container has separate filesystems or nodes for
+/// them.
 const OWN: [&str; 8] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", "hugepages", "core"];
-/// More devices than a directory that somebody means has.
+/// The maximum number of devices to collect from directories, far above any legitimate use.
 const MOST: usize = 10_000;
 
-/// The devices of the spec; with privilege, every device of the host below what the spec says of it.
+/// Returns the devices in the spec. A privileged container also gets every host device whose path the spec does not
+/// already use.
 pub fn devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     let mut found = named(spec)?;
     if spec.privileged {
@@ -27,7 +29,7 @@ pub fn devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     Ok(found)
 }
 
-/// The devices that the spec names.
+/// Returns the devices that the spec lists explicitly.
 fn named(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     let mut found = Vec::new();
     for device in &spec.devices {
@@ -46,7 +48,7 @@ fn named(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     Ok(found)
 }
 
-/// A device, or all that lie in a directory.
+/// Adds the device at `source` to `found`, or all devices below it if it is a directory.
 fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevice>) -> std::io::Result<()> {
     let metadata = fs::metadata(source)?;
     if metadata.is_dir() {
@@ -55,7 +57,7 @@ fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevic
             if found.len() >= MOST {
                 return Err(std::io::Error::other("there are too many devices in it"));
             }
-            // What lies deeper and can't be looked at belongs to somebody else.
+            // Skip symlinks, and ignore nested entries that cannot be read.
             if !entry.file_type()?.is_symlink() {
                 let _ = collect(&entry.path(), &target.join(entry.file_name()), access, found);
             }
@@ -66,7 +68,7 @@ fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevic
     Ok(())
 }
 
-/// `None`: it is not a device.
+/// Builds a [`HostDevice`] from file metadata. Returns `None` if the file is not a device.
 pub(super) fn host_device(source: &Path, target: &Path, metadata: &fs::Metadata, access: &str) -> Option<HostDevice> {
     let kind = metadata.mode() & libc::S_IFMT;
     matches!(kind, libc::S_IFCHR | libc::S_IFBLK).then(|| HostDevice {
@@ -87,14 +89,14 @@ fn all_of_host() -> Vec<HostDevice> {
     let entries = fs::read_dir("/dev").into_iter().flatten().flatten();
     for entry in entries.filter(|entry| !OWN.iter().any(|own| entry.file_name() == *own)) {
         if entry.file_type().is_ok_and(|kind| !kind.is_symlink()) {
-            // A device that goes away meanwhile is not one of the host's any more.
+            // Ignore devices that disappear during the scan.
             let _ = collect(&entry.path(), &entry.path(), "rwm", &mut found);
         }
     }
     found
 }
 
-/// The numbers of the block devices that have limits.
+/// Returns the major and minor numbers of the block devices that have I/O limits.
 pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
     let number = |path: &str| {
         let refused = |reason: String| Error::Spec { key: "block device", value: path.to_owned(), reason };
@@ -108,13 +110,13 @@ pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
     limited_devices(&spec.resources.limits.block_io).map(number).collect()
 }
 
-/// Whether a spec names devices of the host.
+/// Returns whether the spec refers to any host device.
 pub fn names_any(spec: &ContainerSpec) -> bool {
     let limited = limited_devices(&spec.resources.limits.block_io).next().is_some();
     limited || !spec.devices.is_empty() || !spec.device_requests.is_empty()
 }
 
-/// Looks for the devices of the spec, before anything is made. Blocks.
+/// Checks that the spec's devices exist before the container is created. Blocks.
 pub fn check(spec: &ContainerSpec) -> Result<()> {
     if let Some(device) = spec.devices.iter().find(|device| !device.target.starts_with('/')) {
         let reason = "its path in the container must be absolute".into();

@@ -1,4 +1,4 @@
-//! How to come by the files of a container that doesn't run.
+//! Prepares the filesystem of a container that is not running: its secrets, volumes and layers.
 
 use std::sync::Arc;
 
@@ -15,15 +15,15 @@ use crate::files::{Site, StoppedMount};
 use crate::mounts::{self, Contents, Sources};
 
 impl Executor {
-    /// Held while a container is started, and while its own layer is written to.
+    /// Returns the lock that is held while a container starts or its writable layer is modified.
     pub fn exclusive(&self, id: ContainerId) -> Arc<Mutex<()>> {
         self.exclusive.of(id)
     }
 
-    /// Keeps what the secrets and configs of a new container hold.
+    /// Stores the secret and config payloads of a new container.
     ///
     /// # Errors
-    /// [`crate::Error::Spec`] for another number of them than its spec has, [`crate::Error::Io`].
+    /// Returns [`crate::Error::Spec`] if the number of payloads does not match the spec, or [`crate::Error::Io`].
     pub async fn hand_over(&self, record: &Record, contents: Contents) -> Result<()> {
         contents.check(&record.spec)?;
         if contents.is_empty() {
@@ -31,14 +31,15 @@ impl Executor {
         }
         let (paths, record) = (self.paths.clone(), record.clone());
         blocking("keeping secrets and configs", move || {
-            // By its directory the next daemon finds what is left of a container that did not come to be.
+            // Create the bundle directory first, so that the next daemon can find and clean up the payloads if creation
+            // is interrupted.
             super::make_dirs(&paths, record.id)?;
             mounts::hand_over(&paths, &record, &contents)
         })
         .await
     }
 
-    /// Removes what was kept for a container that did not come to be.
+    /// Removes the stored payloads and the bundle of a container whose creation failed.
     pub async fn take_back(&self, id: ContainerId) {
         let dirs = [self.paths.secrets().join(id.to_string()), self.paths.bundle(id)];
         let remove = move || dirs.iter().try_for_each(|dir| super::remove_tree(dir));
@@ -47,11 +48,13 @@ impl Executor {
         }
     }
 
-    /// Fills the empty volumes of a new container with what its image has at their places: as with Docker others may use them before it runs.
-    /// File systems of their own are mounted, and filled, when it does.
+    /// Populates a new container's empty volumes with the image's files at their mount targets.
+    ///
+    /// As in Docker, other containers can then use the volumes before this container runs. Volumes that are separate
+    /// filesystems are mounted and populated when it starts.
     ///
     /// # Errors
-    /// A damaged layer, a full disk.
+    /// Fails if a layer is corrupt or the disk is full.
     pub async fn fill_volumes(self: &Arc<Self>, record: &Record, image: Image) -> Result<()> {
         let stays = |mount: &model::Mount| match &mount.source {
             MountSource::Volume { no_copy, subpath, .. } => *no_copy || subpath.is_some(),
@@ -76,7 +79,7 @@ impl Executor {
         .await
     }
 
-    /// Lets go of what was mounted for a run.
+    /// Releases the mounts that were held for a container's run.
     pub async fn release_mounts(&self, id: ContainerId) {
         let volumes = self.volumes.clone();
         let release = move || {
@@ -88,7 +91,7 @@ impl Executor {
         }
     }
 
-    /// Notes what a container that an earlier daemon has started holds.
+    /// Registers the mounts in use by a container that the previous daemon started.
     pub fn adopt_mounts(&self, record: &Record) {
         let holder = record.id.to_string();
         self.volumes.adopt(record.volumes.iter().map(|volume| volume.name.as_str()), &holder);
@@ -104,7 +107,7 @@ impl Executor {
         }
     }
 
-    /// Unmounts what no container holds.
+    /// Unmounts all volume and image mounts that no container uses.
     pub async fn settle_mounts(&self) {
         let volumes = self.volumes.clone();
         let settle = move || {
@@ -116,16 +119,16 @@ impl Executor {
         }
     }
 
-    /// The program that works on containers' files.
+    /// Returns the command that runs the file helper.
     pub fn files_program(&self) -> std::process::Command {
         self.programs.files()
     }
 
-    /// The layers of a container, to be mounted; what is written to them stays only if `lasting`. File systems of volumes are
-    /// mounted for `holder`.
+    /// Describes how the file helper should mount a stopped container's layers. Changes persist only if `writable` is
+    /// true. Volume filesystems are mounted on behalf of `holder`.
     ///
     /// # Errors
-    /// A damaged layer, a missing bind source.
+    /// Fails if a layer is corrupt or a bind mount source is missing.
     pub async fn stopped_site(
         self: Arc<Self>,
         record: Record,
@@ -172,10 +175,10 @@ impl Executor {
         .await
     }
 
-    /// The layers of a container, to be looked at.
+    /// Returns a container's layer directories, for the file helper to read without mounting them.
     ///
     /// # Errors
-    /// A damaged layer.
+    /// Fails if a layer is corrupt.
     pub async fn layers_site(self: Arc<Self>, record: Record) -> Result<Site> {
         blocking("making a container's layers ready", move || {
             let image = self.images.get(&record.image_id)?;

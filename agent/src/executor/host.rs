@@ -1,4 +1,4 @@
-//! What this node is like.
+//! Detects the host's properties.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,12 +9,13 @@ use model::NodeDescription;
 use super::apparmor;
 use crate::bundle::{Host, capabilities, parse_set};
 
-/// CGROUP2_SUPER_MAGIC (statfs(2)).
+/// `CGROUP2_SUPER_MAGIC` (statfs(2)).
 const CGROUP2_MAGIC: i128 = 0x6367_7270;
-/// CAP_* that this process could give (proc_pid_status(5)).
+/// The field of `/proc/self/status` with the capabilities that this process can grant (proc_pid_status(5)).
 const BOUNDING_SET: &str = "CapBnd:";
 
-/// Looks at the node, whose runtimes are these programs. What can't be read is taken for absent.
+/// Detects the host's properties. `runtimes` are the configured OCI runtimes. A feature that cannot be read counts as
+/// absent.
 pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> Host {
     let unified = rustix::fs::statfs("/sys/fs/cgroup").is_ok_and(|fs| i128::from(fs.f_type) == CGROUP2_MAGIC);
     let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
@@ -53,7 +54,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> Host {
     }
 }
 
-/// v1: the controllers that are mounted; v2: those that its root has.
+/// Returns the mounted controllers on cgroup v1, or the root cgroup's controllers on v2.
 fn controllers(unified: bool) -> BTreeSet<String> {
     if unified {
         let text = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
@@ -64,7 +65,7 @@ fn controllers(unified: bool) -> BTreeSet<String> {
     hierarchies.flat_map(|options| options.split(',')).map(str::to_owned).collect()
 }
 
-/// The controllers of v1 in whose hierarchies every container has a cgroup.
+/// The cgroup v1 controllers in whose hierarchies every container has a cgroup.
 const CONTROLLERS: [&str; 12] = [
     "blkio",
     "cpu",
@@ -80,7 +81,8 @@ const CONTROLLERS: [&str; 12] = [
     "pids",
 ];
 
-/// The hierarchies in the text of `/proc/self/mountinfo`, by what they are looked for: `cpu`, `cpuacct` and `cpu,cpuacct`.
+/// Parses the cgroup v1 mount points from the contents of `/proc/self/mountinfo`. A combined hierarchy appears under
+/// each of its names, such as `cpu`, `cpuacct` and `cpu,cpuacct`.
 fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     for line in mountinfo.lines() {
@@ -97,7 +99,7 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     found
 }
 
-/// The file of a weight is in every cgroup but the root.
+/// Returns the name of the block I/O weight file. The root cgroup does not have it, so child cgroups are searched.
 fn io_weight(unified: bool) -> Option<String> {
     let (root, files) = match unified {
         true => ("/sys/fs/cgroup", ["io.bfq.weight", "io.weight"]),
@@ -109,7 +111,7 @@ fn io_weight(unified: bool) -> Option<String> {
 }
 
 fn online(path: &str) -> BTreeSet<u32> {
-    // A machine without nodes has one.
+    // A machine without NUMA has no such file, and counts as having only node 0.
     fs::read_to_string(path).ok().and_then(|text| parse_set(&text)).unwrap_or_else(|| BTreeSet::from([0]))
 }
 
@@ -118,7 +120,7 @@ fn kernel_version(release: &str) -> (u32, u32) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
-/// What the node says of itself to managers.
+/// Builds the node description that is reported to managers.
 pub fn describe(host: &Host) -> NodeDescription {
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let info = rustix::system::sysinfo();

@@ -1,7 +1,7 @@
 //! The init layer: a read-only layer between a container's image and its writable layer, as in Docker (ADR 44).
 //!
-//! It covers whatever the image has at the paths that the runtime mounts on or writes to. Because it is a lower layer, it
-//! is not part of `diff`, `commit` or a build step's result.
+//! It covers whatever the image has at the paths that the runtime mounts on or writes to. Because it is a lower layer,
+//! it is not part of `diff`, `commit` or a build step's result.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -14,11 +14,11 @@ use model::ContainerId;
 use crate::paths::Paths;
 use crate::{Error, Result};
 
-/// Parents come first.
+/// The directories of the init layer, with parents first.
 const DIRECTORIES: [&str; 6] = ["dev", "dev/pts", "dev/shm", "etc", "proc", "sys"];
 const FILES: [&str; 4] = ["dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf"];
 
-/// Mode, owner and group of a directory.
+/// The mode, owner and group of a directory.
 type Attributes = (u32, u32, u32);
 const USUAL: Attributes = (0o755, 0, 0);
 
@@ -30,7 +30,7 @@ const USUAL: Attributes = (0o755, 0, 0);
 pub fn prepare(paths: &Paths, id: ContainerId, image: &MergedRoot, is_build_step: bool) -> Result<PathBuf> {
     // overlayfs shows the attributes of the topmost directory, and those of /etc must remain the image's.
     let etc = image.directory("etc")?.map_or(USUAL, |etc| (etc.mode, etc.uid, etc.gid));
-    // Sharing the usual layer saves creating and removing a dozen files for each container.
+    // Sharing the default layer avoids creating and removing a dozen files for each container.
     let name = if is_build_step { "build" } else { "container" };
     let path = if etc == USUAL { paths.shared_init_layers().join(name) } else { paths.init_layer(id) };
     ensure(&path, etc, is_build_step).map(|()| path)
@@ -45,7 +45,7 @@ fn ensure(path: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
     let created = populate(&staging, etc, is_build_step)
         .and_then(|()| fs::rename(&staging, path).map_err(Error::io("create", path)));
     if created.is_err() {
-        // The first error is the one to report.
+        // Ignore cleanup failures, so that the original error is reported.
         let _ = fs::remove_dir_all(&staging);
     }
     if path.exists() { Ok(()) } else { created }
@@ -72,7 +72,7 @@ fn populate(layer: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
     Ok(())
 }
 
-/// The mode is Docker's.
+/// Creates an empty file with the mode that Docker uses in its init layer.
 fn empty_file(path: &Path) -> io::Result<()> {
     File::create_new(path)?.set_permissions(Permissions::from_mode(0o755))
 }

@@ -1,7 +1,10 @@
-//! Carries out one action of a container: the hands of the agent. It decides nothing and holds no container's state.
+//! Executes container actions. The executor makes no decisions and holds no container state.
 //!
-//! - [`host`](Host), `apparmor`: what this node is like · `bundle`, `devices`, `cdi`, `users`: what a shim is given · `shim`: starting, watching,
-//!   cleaning up · `recover`: what an earlier daemon left · `files`: the files of containers that don't run
+//! - [`host`](Host), `apparmor`: host detection
+//! - `bundle`, `devices`, `cdi`, `users`: the files and resources passed to a shim
+//! - `shim`: starting, watching and cleaning up shims
+//! - `recover`: recovery of the previous daemon's containers
+//! - `files`: access to the files of stopped containers
 //! - `init_layer`: covers the image's files at the paths that the runtime uses
 
 pub(crate) mod apparmor;
@@ -44,7 +47,7 @@ pub use recover::Recovered;
 pub use shim::{Run, StartFailure};
 pub use users::{remapped, stage};
 
-/// The hands of the agent.
+/// Performs the I/O for container actions: prepares, starts, signals and removes containers.
 pub struct Executor {
     paths: Paths,
     host: Host,
@@ -53,59 +56,54 @@ pub struct Executor {
     volumes: Arc<Volumes>,
     networks: Arc<Networks>,
     programs: Arc<dyn Programs>,
-    /// What cgroup paths begin with.
+    /// The prefix of all container cgroup paths.
     cgroup: PathBuf,
-    /// Where shims put what containers with other users must reach.
+    /// The staging directory, where shims mount the paths that a container with a user namespace must reach.
     stage: PathBuf,
     logging: Logging,
-    /// Programs that are runtimes, by name.
+    /// The paths of additional OCI runtimes, keyed by name.
     runtimes: BTreeMap<String, PathBuf>,
-    /// Secrets and configs of the last assignments.
+    /// The secrets and configs from the latest assignments.
     contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
-    /// Where images come from that are not here.
+    /// The registries and peer nodes from which missing images are pulled.
     sources: Arc<Sources>,
-    /// Containers that are being started, or whose own layer is written to.
+    /// Per-container locks, held while a container starts or its writable layer is modified.
     exclusive: Locks<ContainerId, tokio::sync::Mutex<()>>,
 }
 
-/// How the node keeps output.
+/// The node's container logging configuration.
 #[derive(Debug, Clone)]
 pub struct Logging {
-    /// For containers that don't say.
+    /// The log configuration for containers that do not specify their own.
     pub default: model::LogConfig,
-    /// The journal's socket.
+    /// The path of the journald socket.
     pub journal: PathBuf,
 }
 
-/// What an executor works with.
+/// The dependencies of an [`Executor`].
 pub struct Parts {
     /// The node's directories.
     pub paths: Paths,
-    /// The node.
     pub host: Host,
-    /// Its images.
     pub images: Arc<image::Store>,
-    /// Who unpacks layers.
+    /// The unpacker for image layers.
     pub unpacker: Unpacker,
-    /// Its volumes.
     pub volumes: Arc<Volumes>,
-    /// Its network.
     pub networks: Arc<Networks>,
-    /// Programs that outlive the daemon.
+    /// The commands for helper processes.
     pub programs: Arc<dyn Programs>,
-    /// The node's key.
+    /// The node key, from which the cgroup and staging paths are derived.
     pub key: net::plan::NodeKey,
-    /// Where output goes.
     pub logging: Logging,
-    /// Programs that are runtimes, by name.
+    /// The paths of additional OCI runtimes, keyed by name.
     pub runtimes: BTreeMap<String, PathBuf>,
-    /// Secrets and configs of the last assignments.
+    /// The secrets and configs from the latest assignments.
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
-    /// Where images come from that are not here.
+    /// The registries and peer nodes from which missing images are pulled.
     pub sources: Arc<Sources>,
 }
 
-/// Runs blocking work on a thread of its own.
+/// Runs blocking work on Tokio's blocking thread pool. `what` describes the work in error messages.
 pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
@@ -113,18 +111,18 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
 }
 
-/// As [`blocking`], where it may be for ever: what a dead file server does not answer must not use up the threads that all
-/// others share.
+/// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
+/// exhaust the shared thread pool.
 pub(crate) async fn patiently<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    // Some of the work asks the resolver.
+    // Some of the work resolves DNS names, which needs the Tokio runtime.
     let runtime = tokio::runtime::Handle::current();
     let work = move || {
         let _entered = runtime.enter();
-        // Nobody listens any more when the daemon ends.
+        // The receiver is dropped if the daemon is shutting down.
         drop(sender.send(work()));
     };
     let thread = std::thread::Builder::new().name("mounts".into()).spawn(work);
@@ -133,7 +131,7 @@ pub(crate) async fn patiently<T: Send + 'static>(
 }
 
 impl Executor {
-    /// An executor of these parts.
+    /// Creates an executor.
     pub fn new(parts: Parts) -> Arc<Self> {
         let Parts { paths, host, images, unpacker, volumes, networks, programs, key, logging, runtimes, .. } = parts;
         let cgroup = PathBuf::from(format!("/orca-{key}"));
@@ -157,60 +155,61 @@ impl Executor {
         })
     }
 
-    /// The node's directories.
+    /// Returns the node's directories.
     pub fn paths(&self) -> &Paths {
         &self.paths
     }
 
-    /// The node's images.
+    /// Returns the node's image store.
     pub fn images(&self) -> &Arc<image::Store> {
         &self.images
     }
 
-    /// Who unpacks layers.
+    /// Returns the unpacker for image layers.
     pub fn unpacker(&self) -> &Unpacker {
         &self.unpacker
     }
 
-    /// The node's volumes.
+    /// Returns the node's volumes.
     pub fn volumes(&self) -> &Volumes {
         &self.volumes
     }
 
-    /// The node's network.
+    /// Returns the node's network controller.
     pub fn networks(&self) -> &Arc<Networks> {
         &self.networks
     }
 
-    /// Secrets and configs of the last assignments, with the tasks that have all of theirs.
+    /// Returns a receiver for the latest assignments, including their secrets and configs. Tasks that lack a secret or
+    /// config are omitted.
     pub fn contents(&self) -> tokio::sync::watch::Receiver<Arc<model::Assignments>> {
         self.contents.clone()
     }
 
-    /// Where output goes that has no driver of its own.
+    /// Returns the log configuration for containers that do not specify a log driver.
     pub fn default_log(&self) -> &model::LogConfig {
         &self.logging.default
     }
 
-    /// Programs that are runtimes, by name.
+    /// Returns the paths of the configured OCI runtimes, keyed by name.
     pub fn runtimes(&self) -> &BTreeMap<String, PathBuf> {
         &self.runtimes
     }
 
-    /// The node.
+    /// Returns information about the host.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// Where the kernel counts a container.
+    /// Returns the container's cgroup.
     pub fn cgroup(&self, record: &Record) -> Cgroup {
         Cgroup::of(&self.cgroup_path(record))
     }
 
-    /// Refuses what this node can't do, before anything is made.
+    /// Validates a spec against this node, including its devices and AppArmor profiles, before anything is created.
     ///
     /// # Errors
-    /// Naming the key and its value.
+    /// Returns an error that names the invalid option and its value.
     pub async fn check(&self, spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         crate::bundle::check(spec, network, &self.host)?;
         if !(spec.security.apparmor.is_some() || devices::names_any(spec)) {
@@ -226,25 +225,26 @@ impl Executor {
         .await
     }
 
-    /// Finds an image by name or id.
+    /// Looks up an image by name or ID.
     ///
     /// # Errors
-    /// [`image::Error::NoSuchImage`], or what is wrong with its documents.
+    /// Returns [`image::Error::NoSuchImage`], or fails if the image's manifest or config is invalid.
     pub async fn image(&self, reference: &str) -> Result<Image> {
         let (images, reference) = (self.images.clone(), reference.to_owned());
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
     }
 
-    /// Where images come from that are not here.
+    /// Returns the registries and peer nodes from which missing images are pulled.
     pub fn sources(&self) -> &Arc<Sources> {
         &self.sources
     }
 
-    /// Finds the image of a task; one whose digest is known and that is not here is brought from other nodes or its registry, and
-    /// then told to `brought`.
+    /// Looks up a task's image. If it is missing and `reference` includes a digest, pulls it from other nodes or its
+    /// registry and then calls `on_pulled`.
     ///
     /// # Errors
-    /// [`image::Error::NoSuchImage`], why it could not be brought, or what is wrong with its documents.
+    /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is
+    /// invalid.
     pub async fn image_of_task(&self, reference: &str, brought: impl FnOnce(&image::Reference)) -> Result<Image> {
         let missing = match self.image(reference).await {
             Err(Error::Image(error @ image::Error::NoSuchImage(_))) => error,
@@ -267,12 +267,12 @@ impl Executor {
         self.image(reference).await
     }
 
-    /// Makes layers and directories of a container ready.
+    /// Unpacks a container's layers and creates its directories.
     ///
     /// # Errors
-    /// A damaged layer, a full disk, what the spec asks for in vain.
+    /// Fails if a layer is corrupt, the disk is full, or the spec is invalid.
     pub async fn prepare(&self, record: &Record, image: Image) -> Result<()> {
-        // What users create was checked before it was.
+        // Standalone containers were already validated when they were created.
         if record.task.is_some() {
             self.check(&record.spec, &record.network).await?;
         }
@@ -287,28 +287,28 @@ impl Executor {
         .await
     }
 
-    /// Sends a signal to the first process.
+    /// Sends a signal to the container's init process.
     ///
     /// # Errors
-    /// The shim's refusal, or that there is no shim.
+    /// Fails if the shim is not running or rejects the request.
     pub async fn signal(&self, id: ContainerId, signal: i32) -> Result<()> {
         Ok(shim_client::kill(&self.paths.bundle(id), signal, false).await?)
     }
 
-    /// Freezes all its processes, or thaws them.
+    /// Pauses or unpauses all processes in the container.
     ///
     /// # Errors
-    /// The shim's refusal, or that there is no shim.
+    /// Fails if the shim is not running or rejects the request.
     pub async fn set_paused(&self, id: ContainerId, paused: bool) -> Result<()> {
         let bundle = self.paths.bundle(id);
         let done = if paused { shim_client::pause(&bundle).await } else { shim_client::resume(&bundle).await };
         Ok(done?)
     }
 
-    /// SIGKILL to every process of the container.
+    /// Sends `SIGKILL` to every process in the container.
     pub async fn kill(&self, id: ContainerId) {
         match shim_client::kill(&self.paths.bundle(id), crate::signal::KILL, true).await {
-            // Its end is on its way already.
+            // The container is already exiting.
             Ok(()) | Err(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_)) => {}
             Err(error) => {
                 tracing::warn!(container = %id.short(), %error, "a container could not be killed; trying again")
@@ -328,10 +328,11 @@ impl Executor {
         Probe { start, end: clock::wall(), exit_code, output }
     }
 
-    /// Removes everything that a container has on the node but its record. What is gone already is no error.
+    /// Removes all of a container's resources on the node except its record. Resources that no longer exist are
+    /// ignored.
     ///
     /// # Errors
-    /// What could not be removed.
+    /// Fails if a resource cannot be removed.
     pub async fn remove(&self, record: &Record) -> Result<()> {
         let id = record.id;
         let paths = self.paths.clone();
@@ -351,7 +352,7 @@ impl Executor {
 }
 
 impl Executor {
-    /// Removes what is left of a container that has no record: ends its shim, then its files.
+    /// Cleans up a container that has no record: stops its shim, then removes its files.
     pub async fn remove_remains(&self, id: ContainerId) {
         self.kill(id).await;
         let recovered = self.recover(id).await;
@@ -393,7 +394,7 @@ async fn exec_probe(bundle: &Path, args: Vec<String>) -> shim_client::Result<(u8
     session.output.collect(crate::health::OUTPUT_MAX).await
 }
 
-/// Missing bind sources are refused before a task counts as ready.
+/// Checks that all bind mount sources exist, so that a task with a missing source never becomes ready.
 fn check_sources(spec: &ContainerSpec) -> Result<()> {
     for mount in &spec.mounts {
         if let model::MountSource::Bind { path, create: false, .. } = &mount.source
@@ -410,7 +411,7 @@ fn make_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
         fs::DirBuilder::new().recursive(true).mode(mode).create(&path).map_err(Error::io("make", &path))
     };
     dir(paths.bundle(id), 0o710)?;
-    // The writable layer's root is the container's `/`.
+    // The root directory of the writable layer becomes the container's `/`.
     dir(paths.upper(id), 0o755)?;
     dir(paths.work(id), 0o700)?;
     dir(paths.rootfs(id), 0o755)

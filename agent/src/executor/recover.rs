@@ -1,4 +1,4 @@
-//! What an earlier daemon left of a container.
+//! Recovers the state of containers that the previous daemon started.
 
 use model::shim::{ERROR_FILE, Failure, SPEC_FILE, ShimSpec, Status};
 use model::{ContainerId, Timestamp};
@@ -7,38 +7,35 @@ use super::Executor;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::Exit;
 
-/// What a container does that this daemon did not start.
+/// The state of a container that this daemon did not start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recovered {
-    /// It has never run.
+    /// The container has never run.
     Nothing,
-    /// It runs.
+    /// The container is running.
     Running {
-        /// Which run.
+        /// The generation of the run.
         generation: u64,
-        /// Its first process.
+        /// The host PID of the init process.
         pid: u32,
-        /// When it began.
         started_at: Timestamp,
-        /// It is frozen.
         paused: bool,
     },
-    /// Its last run is over.
+    /// The last run has exited.
     Ended {
-        /// Which run.
+        /// The generation of the run.
         generation: u64,
-        /// How.
         exit: Exit,
     },
-    /// Its last run could not begin.
+    /// The last run failed to start.
     Failed {
-        /// Which run.
+        /// The generation of the run.
         generation: u64,
     },
 }
 
 impl Executor {
-    /// Finds out what a container does, from its shim or from what a shim has left.
+    /// Determines a container's state from its shim, or from the files that the shim left behind.
     pub async fn recover(&self, id: ContainerId) -> Recovered {
         let bundle = self.paths.bundle(id);
         let spec = std::fs::read(bundle.join(SPEC_FILE)).ok();
@@ -46,8 +43,8 @@ impl Executor {
         let Some(ShimSpec { run_generation: generation, .. }) = spec else { return Recovered::Nothing };
         match shim_client::state(&bundle).await {
             Ok(state) => match state.status {
-                // An earlier daemon ended between the making of a container and its start, perhaps before it was connected:
-                // the next run makes it anew.
+                // The previous daemon exited between creating and starting the container, possibly before connecting
+                // its network. Kill it, so that the next run recreates it.
                 Status::Created => {
                     self.kill(id).await;
                     return match self.shim_gone(id).await {

@@ -1,4 +1,4 @@
-//! One run of a container: from the shim's start to its exit record.
+//! One run of a container, from starting its shim to reading its exit record.
 
 use std::io::BufRead;
 use std::path::PathBuf;
@@ -18,28 +18,26 @@ use crate::shim_client::{self, ShimClientError};
 use crate::task::Exit;
 use crate::{Error, Result, clock};
 
-/// Docker's code for a container that could not be started for other reasons than its command.
+/// Docker's exit code for a container that failed to start for a reason other than its command.
 const NOT_STARTED: i32 = 125;
-/// Longest report of a shim in bytes.
+/// The maximum size of a shim's startup report, in bytes.
 const REPORT_MAX: u64 = 64 << 10;
 
-/// A run that has begun.
+/// A run that has started.
 #[derive(Debug)]
 pub struct Run {
-    /// Its first process.
+    /// The host PID of the init process.
     pub pid: u32,
-    /// When it began.
     pub started_at: Timestamp,
-    /// Its shim.
+    /// The shim process.
     pub child: Option<Child>,
 }
 
-/// A run that could not begin.
+/// A failure to start a container.
 #[derive(Debug)]
 pub struct StartFailure {
-    /// 125, 126 or 127.
+    /// Docker's exit code: 125, 126 or 127.
     pub code: i32,
-    /// Why.
     pub message: String,
 }
 
@@ -57,11 +55,14 @@ impl From<Error> for StartFailure {
 type Attach = Box<dyn FnOnce(PathBuf) -> BoxFuture<'static, Result<()>> + Send>;
 
 impl Executor {
-    /// Begins a run: namespace and bundle at once, then the container and its network at once, then its process. With
-    /// `attach`, the process runs after that has returned.
+    /// Starts a run of a container.
+    ///
+    /// First creates the network namespace and the bundle concurrently. Then creates the container and connects its
+    /// networks concurrently, and finally starts its process. If `attach` is given, the process starts only after
+    /// `attach` has returned.
     ///
     /// # Errors
-    /// With Docker's exit code for the reason. Nothing of the run stays then.
+    /// Returns a [`StartFailure`] with Docker's exit code. Everything created for the run is cleaned up.
     pub async fn start(
         self: &Arc<Self>,
         record: &Record,
@@ -100,15 +101,17 @@ impl Executor {
                 Ok(Run { pid, started_at, child: Some(child) })
             }
             Err(failure) => {
-                // It ends by itself; as its parent this process has to take note of that.
+                // The shim exits without further action, but this process is its parent and must reap it.
                 tokio::spawn(async move { child.wait().await });
                 Err(failure)
             }
         }
     }
 
-    /// Makes the container and connects it. Both take their time in the kernel, so they go on side by side, except where
-    /// parameters of the container's devices are set, which must be there by then.
+    /// Creates the container and connects its networks.
+    ///
+    /// Both steps are slow in the kernel, so they run concurrently. If the spec sets `net.*` sysctls, the networks are
+    /// connected first, because the interfaces must already exist.
     async fn make(&self, record: &Record) -> Result<Child, StartFailure> {
         let connect = self.networks.connect(record);
         if record.spec.sysctls.keys().any(|key| key.starts_with("net.")) {
@@ -125,7 +128,7 @@ impl Executor {
         Ok(child)
     }
 
-    /// Starts a shim, which makes the container and then waits for the word to start it.
+    /// Spawns a shim, which creates the container and then waits for a start request.
     async fn create(&self, id: ContainerId) -> Result<Child, StartFailure> {
         let bundle = self.paths.bundle(id);
         let state = self.paths.shim_state(id);
@@ -148,19 +151,19 @@ impl Executor {
 
     async fn begin_attached(&self, bundle: PathBuf, attach: Attach) -> Result<(i32, u64), StartFailure> {
         if let Err(error) = attach(bundle.clone()).await {
-            // Who wanted to attach has gone: the container must not run unseen.
+            // The attaching client has disconnected. The container must not run without it.
             let _ = shim_client::kill(&bundle, crate::signal::KILL, true).await;
             return Err(error.into());
         }
         Ok(shim_client::start(&bundle).await.map_err(Error::from)?)
     }
 
-    /// Waits for the end of a run. A shim that died is cleaned up after.
+    /// Waits for a run to exit. Cleans up after the shim if it died.
     pub async fn watch(&self, id: ContainerId, generation: u64, child: Option<Child>) -> Exit {
         let bundle = self.paths.bundle(id);
         let waited = shim_client::wait(&bundle).await;
         if let Some(mut child) = child {
-            // Reaps the shim whenever it ends; who needs it gone asks for its lock.
+            // Reap the shim in the background. Callers that need it to have exited wait on its lock file.
             tokio::spawn(async move { child.wait().await });
         }
         match waited {
@@ -169,12 +172,14 @@ impl Executor {
         }
     }
 
-    /// How a run without a shim ended, from its record; where a shim died without one, it is made now.
+    /// Returns the exit status of a run whose shim has exited. If the shim died without writing an exit record, the
+    /// cleanup creates one.
     pub(super) async fn exit_of(&self, id: ContainerId, generation: u64) -> Exit {
         if let Err(error) = self.shim_gone(id).await {
             tracing::warn!(container = %id.short(), %error, "cannot tell whether the shim has ended");
         }
-        // A shim that was killed once its record was written leaves what it had not removed yet, its state last.
+        // A shim that is killed after writing its exit record can leave resources behind. It removes its state
+        // directory last, so that directory shows whether it finished.
         let is_clean = !self.paths.shim_state(id).exists();
         if let Some(record) = self.exit_record(id, generation).filter(|_| is_clean) {
             return to_exit(&record);
@@ -197,7 +202,7 @@ impl Executor {
         (record.run_generation == generation).then_some(record)
     }
 
-    /// Ends what a dead shim left running and unmounts what it had mounted.
+    /// Kills the processes and removes the mounts that a dead shim left behind.
     async fn clean_up(&self, id: ContainerId) -> Result<()> {
         let bundle = self.paths.bundle(id);
         let command = Command::from(self.programs.cleanup(&bundle)).output();
@@ -209,7 +214,7 @@ impl Executor {
         Err(Error::Shim { container: id.short(), what })
     }
 
-    /// Waits until no shim has the bundle: its lock is held as long as it lives.
+    /// Waits until the container's shim has exited. A shim holds the bundle's lock file for its whole lifetime.
     pub(super) async fn shim_gone(&self, id: ContainerId) -> Result<()> {
         let path = self.paths.bundle(id).join(LOCK_FILE);
         let Ok(file) = rustix::fs::open(&path, OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()) else { return Ok(()) };
@@ -227,7 +232,7 @@ impl Executor {
         .await
     }
 
-    /// Takes a run's network down.
+    /// Tears down the network of a run.
     pub async fn release(&self, id: ContainerId, generation: u64) {
         let lock = self.networks.lock(id);
         let _removing = lock.lock().await;
@@ -240,7 +245,7 @@ fn to_exit(record: &ExitRecord) -> Exit {
     Exit {
         code: i32::from(record.exit_code),
         oom_killed: record.oom_killed,
-        // 0 would mean that it never ran.
+        // A start time of 0 would mean that the container never ran.
         started_at: time(if record.started_at == 0 { record.finished_at } else { record.started_at }),
         finished_at: time(record.finished_at),
     }

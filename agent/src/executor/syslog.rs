@@ -1,4 +1,4 @@
-//! Where a syslog server is, asked of name servers when a container starts.
+//! Resolves the address of a syslog server when a container starts.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
@@ -7,11 +7,11 @@ use model::{LogError, SyslogAddress, SyslogOptions, SyslogServer, SyslogTranspor
 
 use crate::{Error, Result};
 
-/// The address of the server, once it is certain that all files are there which the way to it needs. Blocks, on a thread that
-/// may wait.
+/// Resolves the syslog server's address, after checking that the configured TLS files can be opened. Must be called on
+/// a thread that may block.
 ///
 /// # Errors
-/// A name that name servers don't know, or a file that can't be read.
+/// Fails if the hostname cannot be resolved or a TLS file cannot be opened.
 pub fn address(options: &SyslogOptions) -> Result<SyslogAddress> {
     let (transport, host, port) = match &options.server {
         SyslogServer::Unixgram(path) => return Ok(SyslogAddress::Unixgram(path.clone())),

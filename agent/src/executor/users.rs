@@ -1,4 +1,4 @@
-//! Containers whose users are not the host's.
+//! Sets up user namespaces for containers (`--userns-remap`).
 
 use std::fs;
 use std::io::Write;
@@ -16,19 +16,21 @@ use crate::containers::Record;
 use crate::network::NetworkOwner;
 use crate::{Error, Result, UsersConfig};
 
-/// The kernel from which overlayfs takes idmapped layers.
+/// The first kernel version in which overlayfs supports idmapped layers.
 const IDMAPPED_LAYERS: (u32, u32) = (5, 19);
 
-/// Where shims put, each in its own mount namespace, what the first process of a container with other users must reach by
-/// its path. Everybody may enter it and what is above it, which cannot be said of the node's own directories.
+/// Returns the staging directory for containers with a user namespace.
+///
+/// Each shim mounts there, in its own mount namespace, the paths that the container's init process must reach. Unlike
+/// the node's own directories, this directory and its ancestors are accessible to all users.
 pub fn stage(key: &NodeKey) -> PathBuf {
     PathBuf::from(format!("/run/orca-{key}"))
 }
 
-/// The ids of `--userns-remap`, if this node can show files with them.
+/// Returns the ID mappings for `--userns-remap`, after checking that this node supports idmapped mounts.
 ///
 /// # Errors
-/// What is missing, in the user databases or in the kernel.
+/// Fails if the subordinate IDs are not configured, or if the kernel or filesystem lacks support.
 pub fn remapped(users: &UsersConfig, data: &Path, kernel: (u32, u32)) -> Result<IdMap> {
     let wanted = users.remap.as_str();
     let refused = |reason: String| Error::Spec { key: "--userns-remap", value: wanted.into(), reason };
@@ -57,7 +59,7 @@ pub fn remapped(users: &UsersConfig, data: &Path, kernel: (u32, u32)) -> Result<
     Ok(map)
 }
 
-/// One that is missing is empty.
+/// Reads a file such as `/etc/subuid`, treating a missing file as empty.
 fn read_database(path: &Path) -> Result<String> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("read", path)(error)),
@@ -65,10 +67,11 @@ fn read_database(path: &Path) -> Result<String> {
     }
 }
 
-/// Reserves ids for the default user, as useradd(8) would for a new one. Nobody needs to log in as that user, so none is made.
+/// Reserves subordinate IDs for the default remap user, as useradd(8) would. No account is created, because that user
+/// never logs in.
 fn reserve(path: &Path) -> Result<()> {
     if let Some(line) = reservation(&read_database(path)?) {
-        // One short append is whole, whoever else appends.
+        // A single short append is atomic, even if other processes append at the same time.
         let mut file = fs::OpenOptions::new().append(true).create(true).open(path).map_err(Error::io("open", path))?;
         file.write_all(line.as_bytes()).map_err(Error::io("write", path))?;
         tracing::info!(path = %path.display(), line = line.trim(), "ids are reserved for containers");
@@ -76,14 +79,14 @@ fn reserve(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The number of the user namespace that a file of /proc or of the run directory names.
+/// Returns the inode number that identifies the user namespace at `path`, which is in `/proc` or the run directory.
 fn namespace_number(path: &Path) -> Result<u64> {
     fs::metadata(path).map(|found| found.ino()).map_err(Error::io("inspect", path))
 }
 
 impl Executor {
-    /// Which user namespace a run's network namespace belongs to; `None`: the host's. A container that shares namespaces
-    /// shares the users whom they belong to.
+    /// Returns the user namespace that must own a run's network namespace, or `None` for the host's. A container that
+    /// joins other containers' namespaces also joins the user namespace that owns them.
     pub(super) fn network_owner(&self, record: &Record, peers: Peers) -> Result<Option<NetworkOwner>> {
         let Some(map) = mapped(&record.spec, &self.host) else { return Ok(None) };
         let of_process = |pid: u32| PathBuf::from(format!("/proc/{pid}/ns/user"));
@@ -109,8 +112,10 @@ impl Executor {
         Ok(Some(NetworkOwner::Of(first.clone())))
     }
 
-    /// Whose ids files there have: what a volume holds has the container's, like a layer, and binds if the node is told so. A
-    /// volume that is a path of the host by another name is a bind.
+    /// Returns the ID space of the files at the mount source `source`.
+    ///
+    /// Files in volumes have container IDs, like files in layers. Files in bind mounts have them only if idmapped binds
+    /// are enabled. A volume that points to a host path has host IDs.
     pub(super) fn ids_of(&self, record: &Record, source: &Path) -> Ids {
         let is_bind = |mount: &model::Mount| match &mount.source {
             MountSource::Bind { path, .. } => Path::new(path) == source,
@@ -130,7 +135,7 @@ impl Executor {
         if of_volume { Ids::Volume } else { Ids::Host }
     }
 
-    /// Where the shim of a running container has mounted its root file system.
+    /// Returns the path at which the shim of a running container has mounted its root filesystem.
     pub fn mounted_root(&self, id: ContainerId) -> PathBuf {
         let spec = fs::read(self.paths.bundle(id).join(SPEC_FILE)).ok();
         let spec: Option<ShimSpec> = spec.and_then(|bytes| serde_json::from_slice(&bytes).ok());

@@ -1,4 +1,4 @@
-//! `orca files`: the process that works on a container's files. One thread, one task.
+//! The file helper, `orca files`: a single-threaded process that performs one operation on a container's files.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
@@ -9,20 +9,20 @@ use image::tree::{self, Change, Conflicts, ExtractOptions, Owner, Within};
 use super::order::{Answer, Failure, Order, Report, Site, Stat, Task};
 use super::site::{Place, open};
 
-/// The longest order in bytes: room for an image of 500 layers.
+/// The maximum size of a request, in bytes. This is enough for an image with 500 layers.
 const ORDER_MAX: u64 = 1 << 20;
 const OUTPUT_BUFFER: usize = 256 << 10;
 
-/// The `files` subcommand. `args` don't include the program and subcommand names; there are none.
+/// Runs the `files` subcommand, which takes no arguments.
 pub fn main(_args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    // New files have the modes that they are made with.
+    // Clear the umask, so that new files get exactly the requested modes.
     rustix::process::umask(rustix::fs::Mode::empty());
     let (report, code) = match obey() {
         Ok(answer) => (Report::Done(answer), ExitCode::SUCCESS),
         Err(failure) => (Report::Failed(failure), ExitCode::FAILURE),
     };
     let line = serde_json::to_string(&report).unwrap_or_default();
-    // The daemon may be gone; then nobody wants to know.
+    // Ignore write errors, because the daemon may have exited.
     let _ = writeln!(io::stderr(), "{line}");
     code
 }

@@ -1,11 +1,13 @@
-//! A container's files: copied in and out, compared, exported.
+//! Access to a container's files for `cp`, `diff`, `export` and `commit`.
 //!
-//! All of it happens in a process of its own, `orca files`, so that neither a hostile container nor a file system that hangs
-//! costs the daemon memory or a thread, and nothing of it outlives its client. That process opens one directory, the
-//! container's root, and does everything below it ([`image::tree`]).
+//! All work happens in a helper process, `orca files`. A hostile container or a hung filesystem therefore cannot
+//! consume the daemon's memory or threads, and no work outlives its client. The helper opens the container's root
+//! directory and resolves all paths below it ([`image::tree`]).
 //!
-//! - [`Order`], [`Site`], [`Report`]: what is asked, where, and how it went · [`main`]: the process
-//! - [`path`]: paths as `cp` takes them, pure · [`Process`]: the daemon's end of it
+//! - [`Order`], [`Site`], [`Report`]: the request, its target and its result
+//! - [`main`]: the helper's entry point
+//! - [`path`]: path handling for `cp` (pure)
+//! - [`Process`]: the daemon's handle to the helper
 
 mod child;
 mod order;

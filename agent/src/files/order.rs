@@ -1,146 +1,147 @@
-//! What the daemon asks of the process that works on a container's files. Both are always the same program.
+//! The protocol between the daemon and the file helper. Both sides are always the same binary.
 
 use std::path::PathBuf;
 
 use image::tree::{Extracted, Packed, PathStat};
 use serde::{Deserialize, Serialize};
 
-/// The first line on its standard input; an archive may follow.
+/// A request to the file helper, sent as the first line on its standard input. A tar archive may follow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Which container's files, and how to come by them.
+    /// The container's files and how to access them.
     pub site: Site,
-    /// What to do.
+    /// The operation to perform.
     pub task: Task,
 }
 
-/// How to come by a container's files.
+/// The way in which the file helper accesses a container's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Site {
-    /// It runs: as its first process sees them, mounts included.
+    /// A running container's filesystem as its init process sees it, including mounts.
     Running {
-        /// Its first process.
+        /// The host PID of the init process.
         pid: u32,
-        /// What the process's cgroup must name, so that a reused process id is not taken for it.
+        /// The container ID. It must appear in the process's cgroup path, which guards against PID reuse.
         container: String,
     },
-    /// It runs, and its mounts are to be left out: its root as its shim has mounted it.
+    /// A running container's root filesystem as its shim mounted it, without the container's other mounts.
     Own {
-        /// Its first process.
+        /// The host PID of the init process.
         pid: u32,
-        /// As above.
+        /// The container ID. It must appear in the process's cgroup path, which guards against PID reuse.
         container: String,
-        /// Where its shim has mounted it.
+        /// The path at which the shim mounted the root filesystem.
         rootfs: PathBuf,
     },
-    /// It doesn't run: the layers are mounted, for this process alone.
+    /// A stopped container, whose layers the helper mounts in a private mount namespace.
     Stopped {
-        /// The image's layers, topmost first.
+        /// The read-only layers, topmost first.
         lower: Vec<PathBuf>,
-        /// The container's own layer.
+        /// The container's writable layer.
         upper: PathBuf,
-        /// overlayfs's scratch directory: what is written stays, and `lock` is held. `None`: it goes with this process.
+        /// The overlayfs work directory. If set, writes persist and `lock` is held. If `None`, writes are discarded
+        /// when the helper exits.
         work: Option<PathBuf>,
-        /// Where to mount.
+        /// The path at which to mount the layers.
         rootfs: PathBuf,
-        /// The lock of the container's shim.
+        /// The lock file of the container's shim.
         lock: PathBuf,
-        /// Its volumes and binds.
+        /// The container's volumes and bind mounts.
         mounts: Vec<StoppedMount>,
-        /// Its root file system is read-only.
+        /// Whether the root filesystem is read-only.
         read_only: bool,
     },
-    /// The layers as they are.
+    /// The container's layer directories, without mounting them.
     Layers {
-        /// The image's, topmost first.
+        /// The read-only layers, topmost first.
         lower: Vec<PathBuf>,
-        /// The container's own.
+        /// The container's writable layer.
         upper: PathBuf,
     },
 }
 
-/// A volume or bind of a container that doesn't run.
+/// A volume or bind mount of a stopped container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoppedMount {
-    /// On the host.
+    /// The path on the host.
     pub source: PathBuf,
-    /// In the container.
+    /// The path in the container.
     pub target: String,
-    /// Nothing may be written there.
     pub read_only: bool,
 }
 
-/// What to do with the files.
+/// An operation on a container's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Task {
-    /// Say what is at a path.
+    /// Returns the metadata of a path.
     Stat {
-        /// In the container.
+        /// The path in the container.
         path: Vec<u8>,
     },
-    /// Write an archive of what is at a path to standard output, after a line with its [`PathStat`].
+    /// Writes a line with the [`PathStat`] of a path to standard output, followed by a tar archive of that path.
     Pack {
-        /// In the container.
+        /// The path in the container.
         path: Vec<u8>,
-        /// What the archive's entries begin with.
+        /// The prefix of the archive's entry names.
         name: Vec<u8>,
     },
-    /// Extract the archive on standard input.
+    /// Extracts the tar archive from standard input.
     Extract {
-        /// A directory in the container.
+        /// The destination directory in the container.
         path: Vec<u8>,
-        /// Owners and set-user-id bits as the archive has them, instead of root's and none.
+        /// Whether to preserve the archive's owners and setuid bits. Otherwise files are owned by root and have no
+        /// setuid bits.
         keep_owners: bool,
-        /// Directories and files may replace each other.
+        /// Whether a directory may replace a file, and the other way round.
         replace: bool,
-        /// Directories that are there keep owner, mode and time.
+        /// Whether existing directories keep their owner, mode and modification time.
         keep_directories: bool,
-        /// Paths below `path` that go first.
+        /// The paths below `path` to delete before extracting.
         remove: Vec<Vec<u8>>,
     },
-    /// Write a JSON line for every change; [`Site::Layers`] only.
+    /// Writes one JSON line for each filesystem change. Requires [`Site::Layers`].
     Changes,
-    /// Write an image layer of the container's own; [`Site::Layers`] only.
+    /// Writes the container's writable layer as an image layer. Requires [`Site::Layers`].
     Layer {
-        /// Paths that are there only because something was mounted on them.
+        /// The paths that exist only as mount points.
         mount_points: Vec<Vec<u8>>,
-        /// No file is younger than so many seconds since the epoch.
+        /// The upper bound for file modification times, in seconds since the Unix epoch.
         newest: Option<i64>,
     },
 }
 
-/// How it went: one JSON line, the last on standard error.
+/// The file helper's result, written as a single JSON line at the end of its standard error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// Well.
+    /// The operation succeeded.
     Done(Answer),
-    /// Not at all, or only in part.
+    /// The operation failed, possibly after partial progress.
     Failed(Failure),
 }
 
-/// What a task says in the end.
+/// The result of a successful file operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Of [`Task::Stat`].
+    /// The result of [`Task::Stat`].
     Stat(Stat),
-    /// Of [`Task::Pack`] and [`Task::Layer`].
+    /// The result of [`Task::Pack`] and [`Task::Layer`].
     Packed(Packed),
-    /// Of [`Task::Extract`].
+    /// The result of [`Task::Extract`].
     Extracted(Extracted),
-    /// Of [`Task::Changes`].
+    /// The result of [`Task::Changes`]. The changes themselves were written to standard output.
     Told,
 }
 
-/// A [`PathStat`] on this wire.
+/// The serializable form of [`PathStat`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stat {
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Kind and mode.
+    /// The file type and permission bits.
     pub mode: u32,
-    /// Nanoseconds since the epoch.
+    /// The modification time, in nanoseconds since the Unix epoch.
     pub modified: i64,
-    /// Where a symlink leads.
+    /// The link target, if the file is a symlink.
     pub target: Option<Vec<u8>>,
 }
 
@@ -150,13 +151,13 @@ impl From<PathStat> for Stat {
     }
 }
 
-/// What kind of failure it was.
+/// An error reported by the file helper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// There is nothing at the path.
+    /// Whether the path does not exist.
     pub not_found: bool,
-    /// The request or the archive is wrong, not the node.
+    /// Whether the request or the archive is invalid, as opposed to a failure of the node.
     pub invalid: bool,
-    /// For the person who must act.
+    /// The error message for the user.
     pub message: String,
 }

@@ -1,7 +1,7 @@
-//! Paths in containers as `cp` takes them. Pure.
+//! Container path handling for `cp`. Pure.
 
-/// `path` from the container's root, without `..`, double slashes and inner dots; what says "the directory itself" at its end,
-/// a slash or a slash and a dot, stays.
+/// Normalizes `path` to an absolute path in the container, resolving `..`, repeated slashes and inner `.` components. A
+/// trailing `/` or `/.` is preserved, because it is significant for `cp`.
 pub fn clean(path: &[u8]) -> Vec<u8> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|&b| b == b'/') {
@@ -20,7 +20,8 @@ pub fn clean(path: &[u8]) -> Vec<u8> {
     cleaned
 }
 
-/// What the entries of an archive of a cleaned path begin with: its last component, `.` for what is in a directory.
+/// Returns the prefix of the archive entries for a cleaned path: its last component, or `.` if the path refers to a
+/// directory's contents.
 pub fn archive_name(cleaned: &[u8]) -> Vec<u8> {
     let name = cleaned.strip_suffix(b"/").unwrap_or(cleaned);
     match name.rsplit(|&b| b == b'/').next() {

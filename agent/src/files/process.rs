@@ -1,4 +1,4 @@
-//! The daemon's end of the process that works on a container's files.
+//! The daemon's side of the file helper process.
 
 use std::process::Stdio;
 
@@ -10,14 +10,14 @@ use tokio::task::JoinHandle;
 use super::order::{Answer, Failure, Order, Report};
 use crate::{Error, Result};
 
-/// Bytes that are read from it at once.
+/// The size of the buffer for the helper's output, in bytes.
 const BUFFER: usize = 256 << 10;
-/// The most of its last words that is read.
+/// The maximum number of bytes to read from the helper's standard error.
 const REPORT_MAX: u64 = 64 << 10;
-/// The longest line of an answer.
+/// The maximum length of a response line, in bytes.
 const LINE_MAX: u64 = 64 << 10;
 
-/// A process at work. It ends when this is dropped.
+/// A running file helper. Dropping it kills the process.
 pub struct Process {
     container: String,
     child: Child,
@@ -25,14 +25,14 @@ pub struct Process {
     report: JoinHandle<Vec<u8>>,
 }
 
-/// What it writes.
+/// The standard output of the file helper.
 pub struct Output(BufReader<ChildStdout>);
 
 impl Process {
-    /// Starts `program` on this order, for the container of this name.
+    /// Spawns `program` and sends it `request`. `container` is the container's name, for error messages.
     ///
     /// # Errors
-    /// [`Error::Io`] if it can't be started.
+    /// Returns [`Error::Io`] if the process cannot be started.
     pub async fn start(program: std::process::Command, container: &str, order: &Order) -> Result<(Self, Output)> {
         let failed = |error| Error::io("run", "the process for a container's files")(error);
         let mut command = Command::from(program);
@@ -45,21 +45,21 @@ impl Process {
         let report = tokio::spawn(last_words(words));
         let mut line = serde_json::to_vec(order).map_err(|error| failed(error.into()))?;
         line.push(b'\n');
-        // If it has ended already, its report says why.
+        // Ignore write errors. If the helper has already exited, its report contains the reason.
         let _ = input.write_all(&line).await;
         let process = Self { container: container.to_owned(), child, input: Some(input), report };
         Ok((process, Output(BufReader::with_capacity(BUFFER, output))))
     }
 
-    /// Its standard input; where it is not taken it ends after the order.
+    /// Takes the helper's standard input. If it is not taken, the input ends after the request.
     pub fn input(&mut self) -> Option<ChildStdin> {
         self.input.take()
     }
 
-    /// Waits for its end.
+    /// Waits for the helper to exit and returns its result.
     ///
     /// # Errors
-    /// [`Error::NoSuchFile`], [`Error::Files`] with its reason.
+    /// Returns [`Error::NoSuchFile`], or [`Error::Files`] with the helper's error message.
     pub async fn end(mut self) -> Result<Answer> {
         drop(self.input.take());
         let status = self.child.wait().await;
@@ -86,14 +86,15 @@ impl Process {
 }
 
 impl Output {
-    /// One line as JSON; `None` at the end, or if it says something else, which its report explains.
+    /// Reads and parses one JSON line. Returns `None` at the end of the output or on invalid JSON, in which case the
+    /// helper's report contains the reason.
     pub async fn line<T: DeserializeOwned>(&mut self) -> Option<T> {
         let mut line = Vec::new();
         (&mut self.0).take(LINE_MAX).read_until(b'\n', &mut line).await.ok()?;
         serde_json::from_slice(&line).ok()
     }
 
-    /// What it has written since; `None` at the end.
+    /// Reads the next chunk of output. Returns `None` at the end.
     pub async fn chunk(&mut self) -> Option<Vec<u8>> {
         let mut chunk = vec![0; BUFFER];
         match self.0.read(&mut chunk).await {
@@ -105,7 +106,7 @@ impl Output {
         }
     }
 
-    /// The rest as a blocking reader's source.
+    /// Returns the underlying reader, for example to wrap it in a blocking reader.
     pub fn into_inner(self) -> BufReader<ChildStdout> {
         self.0
     }
@@ -113,7 +114,7 @@ impl Output {
 
 async fn last_words(words: ChildStderr) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // What was read before an error is used.
+    // On a read error, use the bytes that were read so far.
     let _ = words.take(REPORT_MAX).read_to_end(&mut bytes).await;
     bytes
 }

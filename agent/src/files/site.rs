@@ -1,4 +1,4 @@
-//! Coming by a container's root directory.
+//! Opens a container's root directory in the file helper.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,30 +13,32 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use super::order::{Failure, Site, StoppedMount};
 
-/// Longest file below /proc/PID that is read, in bytes.
+/// The maximum number of bytes to read from a file in `/proc/<PID>`.
 const PROC_MAX: usize = 64 << 10;
 
-/// Where a task works.
+/// An opened container root filesystem, with its ID mappings.
 pub struct Place {
     root: Option<Root>,
-    /// Users and groups as the container numbers them.
+    /// The container's UID and GID mappings.
     pub ids: IdMap,
-    /// The container's root user and group, as the host numbers them.
+    /// The host UID and GID of the container's root user.
     zero: (u32, u32),
-    /// Its user namespace, if that isn't the host's.
+    /// The container's user namespace, if it differs from the host's.
     users: Option<OwnedFd>,
-    /// Held until the process ends.
+    /// The shim's lock, held until the helper exits.
     _lock: Option<OwnedFd>,
 }
 
 impl Place {
-    /// The container's root directory.
+    /// Returns the container's root directory.
     pub fn root(&self) -> Result<&Root, Failure> {
         self.root.as_ref().ok_or_else(|| failed("open", Path::new("/"), io::ErrorKind::InvalidInput.into()))
     }
 
-    /// Becomes the container's root where its users are not the host's: nobody else can make files there, since its layers
-    /// are shown to it through idmapped mounts. This process has one thread, as setns(2) demands.
+    /// Enters the container's user namespace, if it has one, and becomes root in it.
+    ///
+    /// This is required to create files, because the container's layers are idmapped mounts. The helper is
+    /// single-threaded, as setns(2) requires.
     pub fn enter_users(&mut self) -> Result<(), Failure> {
         let Some(users) = self.users.take() else { return Ok(()) };
         let path = Path::new("/proc/PID/ns/user");
@@ -50,7 +52,7 @@ impl Place {
         Ok(())
     }
 
-    /// Whose files become that nobody else is asked to own.
+    /// Returns the container's root user, which owns extracted files by default.
     pub fn superuser(&self) -> Owner {
         Owner::Of(self.zero.0, self.zero.1)
     }
@@ -60,7 +62,7 @@ fn failed(action: &str, path: &Path, error: io::Error) -> Failure {
     Failure { not_found: false, invalid: false, message: format!("cannot {action} {}: {error}", path.display()) }
 }
 
-/// Opens what the site names.
+/// Opens the container filesystem that `source` describes.
 pub fn open(site: &Site) -> Result<Place, Failure> {
     match site {
         Site::Running { pid, container } => {
@@ -101,8 +103,8 @@ fn place(root: Option<Root>, process: &Process) -> Result<Place, Failure> {
     Ok(Place { root, ids, zero, users, _lock: None })
 }
 
-/// A process, by its directory below /proc: everything that is opened there is of this very process, or fails when it has
-/// ended, however its number is used again.
+/// A handle to a process's `/proc` directory. Files opened through it belong to this exact process, and opening fails
+/// after it exits, even if its PID is reused.
 struct Process {
     dir: OwnedFd,
     path: PathBuf,
@@ -116,7 +118,7 @@ impl Process {
         Ok(Self { dir: dir.map_err(|errno| failed("open", &path, errno.into()))?, path })
     }
 
-    /// The process of a container: its cgroup says so.
+    /// Opens process `pid` and checks that its cgroup belongs to `container`.
     fn find(pid: u32, container: &str) -> Result<Self, Failure> {
         let process = Self::open_dir(pid)?;
         if process.text("cgroup")?.contains(container) {
@@ -125,7 +127,8 @@ impl Process {
         Err(Failure { not_found: false, invalid: false, message: "the container has just ended: try again".into() })
     }
 
-    /// Its parent, which is its shim. While a process has the same parent before and after, that one has not ended between.
+    /// Opens the parent process, which is the shim. The parent PID is read before and after opening, which proves that
+    /// the parent did not exit in between.
     fn parent(&self) -> Result<Self, Failure> {
         let parent = |status: &str| -> Option<u32> {
             status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
@@ -152,7 +155,7 @@ impl Process {
     }
 }
 
-/// Takes the place of the container's shim, which cannot start meanwhile.
+/// Takes the shim's lock, which prevents the container from starting.
 fn hold(path: &Path) -> Result<OwnedFd, Failure> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
     let fd = rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR);
@@ -166,7 +169,7 @@ fn hold(path: &Path) -> Result<OwnedFd, Failure> {
     }
 }
 
-/// A mount namespace that ends with this process and still follows the host's.
+/// Enters a new mount namespace that ends with this process and still receives the host's mount events.
 fn own_namespace() -> Result<(), Failure> {
     let root = Path::new("/");
     unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("leave the mounts of", root, errno.into()))?;
@@ -174,13 +177,16 @@ fn own_namespace() -> Result<(), Failure> {
         .map_err(|errno| failed("make private the mounts of", root, errno.into()))
 }
 
-/// Mounts the layers. Each is named by its descriptor: mount(2) takes one page of options. Without `work` the container's own
-/// layer is the topmost of the lower ones, and what is written, which is only mount points, goes into memory.
+/// Mounts the layers as an overlay at `target`.
+///
+/// Layers are named by file descriptor, because mount(2) accepts only one page of options. Without `work`, the
+/// container's writable layer becomes the topmost lower layer, and writes (only mount points) go to a tmpfs.
 fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) -> Result<(), Failure> {
     let mut layers = lower.iter().map(|path| directory(path)).collect::<Result<Vec<_>, _>>()?;
     let (upper, work) = match work {
         Some(work) => {
-            // Left by a run whose layer nobody was to keep; overlayfs refuses such a layer until somebody has said that it may be used.
+            // A run with a volatile overlay leaves this marker. overlayfs refuses to mount the layer until the marker
+            // is removed.
             let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
             (directory(upper)?, directory(work)?)
         }
@@ -211,7 +217,7 @@ fn directory(path: &Path) -> Result<OwnedFd, Failure> {
     rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| failed("open", path, errno.into()))
 }
 
-/// An upper and a work directory in memory, on `target`, where the layers will cover them.
+/// Mounts a tmpfs at `target` and creates an upper and a work directory in it. The overlay is later mounted on top.
 fn scratch(target: &Path) -> Result<(OwnedFd, OwnedFd), Failure> {
     mount(Some("tmpfs"), target, Some("tmpfs"), MsFlags::empty(), Some("size=4m,mode=0755"))
         .map_err(|errno| failed("mount a tmpfs on", target, errno.into()))?;
@@ -225,8 +231,8 @@ fn scratch(target: &Path) -> Result<(OwnedFd, OwnedFd), Failure> {
     Ok((make("upper")?, make("work")?))
 }
 
-/// Mounts a volume or bind where the container has it, resolved in its root: what is mounted there may belong to another
-/// container that runs and changes it.
+/// Mounts a volume or bind mount at its target. The target is resolved within the container's root, because a running
+/// container that shares a mount could change the path concurrently.
 fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), Failure> {
     let error = |action| move |errno: Errno| failed(action, Path::new(&point.target), errno.into());
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
@@ -249,7 +255,7 @@ fn within(root: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
     openat2(root, if path.is_empty() { "." } else { path }, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
 }
 
-/// Where to mount; made as the runtime makes it if the container has never run.
+/// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would.
 fn mount_point(root: &OwnedFd, source: &OwnedFd, target: &str) -> Result<OwnedFd, Errno> {
     match within(root, target) {
         Err(Errno::NOENT) => {}

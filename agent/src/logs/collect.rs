@@ -1,4 +1,4 @@
-//! What becomes of the lines that are read: records one by one, or text ready to be shown. Pure.
+//! Batches parsed log lines, either as individual records or as formatted text. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,35 +6,35 @@ use model::Timestamp;
 
 use super::line::Line;
 
-/// Bytes of text that are handed over at once, about.
+/// The approximate size of a text batch, in bytes.
 const TEXT: usize = 256 * 1024;
-/// Records that are handed over at once, about.
+/// The approximate number of records in a batch.
 const RECORDS: usize = 512;
 
-/// Takes lines, and gives them away in batches.
+/// Collects log lines into batches.
 pub trait Collect: Send + 'static {
-    /// What is given away.
+    /// The type of a finished batch.
     type Batch: Send + 'static;
-    /// Takes one line.
+    /// Adds a line to the current batch.
     fn push(&mut self, line: Line<'_>);
-    /// Whether the batch should go before more is read.
+    /// Returns whether the batch should be sent before more lines are read.
     fn is_full(&self) -> bool;
-    /// The batch; `None` if it is empty.
+    /// Takes the current batch. Returns `None` if it is empty.
     fn take(&mut self) -> Option<Self::Batch>;
 }
 
-/// A piece of output: a line, or a piece of one that was too long.
+/// A log record: one line of output, or one part of a line that was too long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// When it was written.
+    /// The time at which the output was written.
     pub at: Timestamp,
-    /// Whether it came from standard error.
+    /// Whether the output came from standard error.
     pub stderr: bool,
-    /// With its newline, if it has one.
+    /// The output, including its trailing newline if it has one.
     pub line: Vec<u8>,
 }
 
-/// Collects records.
+/// A collector that produces individual records.
 #[derive(Debug, Default)]
 pub struct Records(Vec<Record>);
 
@@ -54,35 +54,37 @@ impl Collect for Records {
     }
 }
 
-/// Consecutive output of one stream.
+/// Consecutive output from one stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
-    /// Whether it came from standard error.
+    /// Whether the output came from standard error.
     pub stderr: bool,
-    /// Lines, with their newlines.
+    /// The lines, including their newlines.
     pub text: Vec<u8>,
 }
 
-/// Collects text, with what is to stand before each line.
+/// A collector that produces text, with optional prefixes on each line.
 #[derive(Debug, Default)]
 pub struct Text {
     timestamps: bool,
     details: bool,
     runs: Vec<Run>,
     size: usize,
-    /// Per stream: what was written last doesn't end a line, so what comes next doesn't begin one.
+    /// For each stream, whether the last record ended mid-line. If so, the next record gets no prefix.
     is_inside: [bool; 2],
     attrs: Vec<u8>,
     shown: Vec<u8>,
 }
 
 impl Text {
-    /// Text with the time of each line, and with its labels, variables and tag, in front.
+    /// Creates a text collector. `timestamps` prefixes each line with its time, and `details` with its labels,
+    /// environment variables and tag.
     pub fn new(timestamps: bool, details: bool) -> Self {
         Self { timestamps, details, ..Self::default() }
     }
 
-    /// The attributes as Docker shows them: `key=value,…`, sorted, the parts escaped as in a query.
+    /// Formats and caches the attributes as Docker shows them: sorted `key=value` pairs, URL-encoded and separated by
+    /// commas.
     fn show(&mut self, attrs: &[u8]) {
         if self.attrs == attrs {
             return;
@@ -130,7 +132,7 @@ impl Collect for Text {
     }
 }
 
-/// Go's `url.QueryEscape`.
+/// Escapes `text` like Go's `url.QueryEscape`.
 fn escape(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

@@ -1,5 +1,5 @@
-//! The files of one log: `NAME` is written to, `NAME.1` is the newest that is full, `NAME.2` the one before it. Full ones may
-//! be compressed: `NAME.2.gz`.
+//! The files of one log. `NAME` is the current file, `NAME.1` is the most recently rotated file, and `NAME.2` is the
+//! one before it. Rotated files may be compressed, as in `NAME.2.gz`.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Seek};
@@ -11,12 +11,12 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::{Error, Result};
 
-/// More rotated files than anybody keeps.
+/// An upper bound on the number of rotated files, far above any real configuration.
 const MOST_FILES: u32 = 10_000;
-/// So often may a rotation come between the openings of one set.
+/// The number of attempts to open a consistent set of files while the log is being rotated.
 const ATTEMPTS: u32 = 100;
 
-/// Which file it is, whatever its name.
+/// The identity of a file, which does not change when it is renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileId {
     device: u64,
@@ -24,13 +24,13 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// Of an open file.
+    /// Returns the ID of an open file.
     pub fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         Ok(Self { device: metadata.dev(), inode: metadata.ino() })
     }
 
-    /// Of the file that has this name now; `None` if there is none.
+    /// Returns the ID of the file that is currently at `path`, or `None` if there is none.
     pub fn at(path: &Path) -> io::Result<Option<Self>> {
         match std::fs::metadata(path) {
             Ok(metadata) => Ok(Some(Self { device: metadata.dev(), inode: metadata.ino() })),
@@ -40,11 +40,10 @@ impl FileId {
     }
 }
 
-/// An open file of a log.
+/// An open log file.
 #[derive(Debug)]
 pub struct LogFile {
     file: File,
-    /// Which it is.
     pub id: FileId,
     is_packed: bool,
 }
@@ -55,30 +54,30 @@ impl LogFile {
         Ok(Self { id: FileId::of(&file)?, file, is_packed })
     }
 
-    /// Whether this is the file that somebody holds open as `held`, or what was compressed from it. As a number may be used
-    /// again once a file is gone, the newest file of which this is true is meant.
+    /// Returns whether this is the file `held`, or its compressed copy. Inode numbers can be reused, so callers should
+    /// pick the newest file that matches.
     pub fn is(&mut self, held: FileId) -> bool {
         self.id == held || self.is_packed && self.id.device == held.device && self.origin() == Some(held.inode)
     }
 
-    /// The inode of what was compressed, which the shim notes in the header.
+    /// Returns the inode of the uncompressed original, which the shim stores in the gzip header.
     fn origin(&mut self) -> Option<u64> {
         let comment = flate2::bufread::GzDecoder::new(BufReader::new(&self.file)).header()?.comment()?.to_vec();
         self.file.rewind().ok()?;
         std::str::from_utf8(&comment).ok()?.strip_prefix("inode ")?.parse().ok()
     }
 
-    /// When it was last written to.
+    /// Returns the file's modification time.
     pub fn modified(&self) -> io::Result<SystemTime> {
         self.file.metadata()?.modified()
     }
 
-    /// The plain file, which can be read from its end; `None` if it is compressed.
+    /// Returns the underlying file for random access, or `None` if it is compressed.
     pub fn plain(&self) -> Option<&File> {
         (!self.is_packed).then_some(&self.file)
     }
 
-    /// Its text from `offset` on.
+    /// Returns a reader for the uncompressed contents, starting at `offset`.
     pub fn source(self, offset: u64) -> io::Result<Source> {
         if !self.is_packed {
             return Ok(Source::Plain { file: self.file, offset });
@@ -96,7 +95,7 @@ impl LogFile {
         Ok(source)
     }
 
-    /// Its text, uncompressed from the beginning.
+    /// Returns a reader that decompresses the file from the beginning.
     pub fn unpacked(&self) -> io::Result<Unpacked> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
@@ -104,25 +103,24 @@ impl LogFile {
     }
 }
 
-/// A compressed file that is being read.
+/// A reader that decompresses a gzip log file.
 pub type Unpacked = Box<MultiGzDecoder<BufReader<File>>>;
 
-/// The text of a file.
+/// A reader for the uncompressed contents of a log file.
 #[derive(Debug)]
 pub enum Source {
-    /// As it is on disk; it may grow, or be emptied.
+    /// An uncompressed file, which may grow or be truncated.
     Plain {
-        /// The file.
         file: File,
-        /// Where to read on.
+        /// The position of the next read.
         offset: u64,
     },
-    /// Compressed; it doesn't change any more.
+    /// A compressed file, which no longer changes.
     Packed(Unpacked),
 }
 
 impl Source {
-    /// Reads what comes next; 0 at the end.
+    /// Reads the next bytes into `buffer`. Returns 0 at the end of the file.
     pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain { file, offset } => {
@@ -135,7 +133,7 @@ impl Source {
     }
 }
 
-/// Reads from a compressed file; what is damaged counts as its end.
+/// Reads from a compressed file, treating corrupt data as the end of the file.
 pub fn read_packed(unpacked: &mut Unpacked, buffer: &mut [u8]) -> io::Result<usize> {
     match unpacked.read(buffer) {
         Err(error)
@@ -147,17 +145,17 @@ pub fn read_packed(unpacked: &mut Unpacked, buffer: &mut [u8]) -> io::Result<usi
     }
 }
 
-/// Opens all files of the log at `path`, oldest first, none twice and none left out even while they are rotated. There may
-/// be none.
+/// Opens all files of the log at `path`, oldest first. No file is duplicated or missed, even during a rotation. The
+/// result may be empty.
 ///
 /// # Errors
-/// If one can't be opened.
+/// Fails if a file cannot be opened, or if the log rotates too fast to get a consistent set.
 pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
     let mut last: Option<Vec<FileId>> = None;
     for _ in 0..ATTEMPTS {
         let mut files = open_once(path)?;
         let ids: Vec<FileId> = files.iter().map(|file| file.id).collect();
-        // Seen twice, nothing has moved past us meanwhile.
+        // Two identical scans in a row mean that no rotation happened in between.
         if last.as_ref() == Some(&ids) {
             files.reverse();
             return Ok(files);
@@ -167,7 +165,7 @@ pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
     Err(Error::io("open", path)(io::Error::new(ErrorKind::Interrupted, "it is rotated too often to be read")))
 }
 
-/// The newest first. During a rotation one number is missing: the one whose file has just been given the next.
+/// Opens the log's files, newest first. Tolerates a gap of one number, which occurs while a rotation renames the files.
 fn open_once(path: &Path) -> Result<Vec<LogFile>> {
     let mut files = Vec::new();
     let mut missing = 0;
@@ -194,7 +192,8 @@ fn open_numbered(path: &Path, number: u32) -> Result<Option<LogFile>> {
     if number == 0 {
         return Ok(None);
     }
-    // The compressed file has its name before the plain one goes.
+    // The compressed file is created before the uncompressed file is deleted, so checking in this order cannot miss
+    // both.
     let packed = numbered(path, number, ".gz");
     match LogFile::open(&packed, true) {
         Ok(file) => Ok(Some(file)),

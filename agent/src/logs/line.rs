@@ -1,4 +1,5 @@
-//! One line of a json-file log, read fast where it is as Orca's shim writes it, and by a JSON parser otherwise. Pure.
+//! Parses one line of a json-file log. Lines in the exact format of Orca's shim take a fast path, and others go through
+//! a JSON parser. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +9,32 @@ use serde::Deserialize;
 
 use super::time::parse_rfc3339;
 
-/// The longest encoded line that is read: 16 KiB of output, each byte of which may become six, and the rest of the object.
-/// What is longer was not written by Orca's shim.
+/// The maximum length of an encoded line, in bytes. It covers 16 KiB of output, escaped to at most six bytes per byte,
+/// plus the rest of the JSON object. Orca's shim never writes longer lines.
 pub const LONGEST_LINE: usize = 256 * 1024;
 
 const HEAD: &[u8] = br#"{"log":""#;
 const TIME: &[u8] = br#","time":""#;
 const END: &[u8] = br#""}"#;
-/// A time with all nine digits of its fraction, in UTC.
+/// The length of a UTC timestamp with nine fractional digits.
 const STAMP: usize = "2006-01-02T15:04:05.999999999Z".len();
 
-/// A line of output, or a piece of one that was too long.
+/// A line of output, or one part of a line that was too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Line<'a> {
-    /// When it was written.
+    /// The time at which the output was written.
     pub at: Timestamp,
-    /// That time as text, with nine digits of fraction, in UTC.
+    /// The same time as text, in UTC with nine fractional digits.
     pub stamp: &'a [u8],
-    /// Whether it came from standard error.
+    /// Whether the output came from standard error.
     pub stderr: bool,
-    /// With its newline, if it has one.
+    /// The output, including its trailing newline if it has one.
     pub text: &'a [u8],
-    /// The JSON object of labels, variables and tag that belong to it; empty if there is none.
+    /// The line's labels, environment variables and tag as a JSON object. Empty if there are none.
     pub attrs: &'a [u8],
 }
 
-/// Reads lines, and keeps what the next one may have in common with the last.
+/// A log line parser that reuses its buffers and caches the last timestamp.
 #[derive(Debug, Default)]
 pub struct Decoder {
     text: Vec<u8>,
@@ -42,14 +43,14 @@ pub struct Decoder {
     attrs: Vec<u8>,
 }
 
-/// What the fast way finds beside the text.
+/// The fields other than the text that the fast path extracts.
 struct Found<'a> {
     stderr: bool,
     stamp: &'a [u8],
     attrs: &'a [u8],
 }
 
-/// As Docker writes it.
+/// A log line in Docker's json-file format.
 #[derive(Deserialize)]
 struct Encoded {
     log: String,
@@ -60,11 +61,11 @@ struct Encoded {
 }
 
 impl Decoder {
-    /// Reads one line of the file, without its newline; `None` if it is damaged.
+    /// Parses one line of the file, given without its newline. Returns `None` if the line is corrupt.
     pub fn decode<'a>(&'a mut self, line: &'a [u8]) -> Option<Line<'a>> {
         self.text.clear();
         let Some(found) = read_fast(line, &mut self.text) else { return self.decode_slowly(line) };
-        // The lines of one reading by the shim have the same time.
+        // Lines that the shim got from a single read share a timestamp, so parse it only when it changes.
         if self.stamp != found.stamp {
             self.at = parse_rfc3339(found.stamp)?;
             self.stamp.clear();
@@ -102,13 +103,13 @@ fn read_fast<'a>(line: &'a [u8], text: &mut Vec<u8>) -> Option<Found<'a>> {
         None => (true, rest.strip_prefix(br#"","stream":"stderr""#)?),
     };
     let attrs = if rest.is_empty() { rest } else { rest.strip_prefix(br#","attrs":"#)? };
-    // That it is an object of strings is seen when somebody asks for it.
+    // The attributes are fully parsed only when a caller needs them.
     let is_object = attrs.starts_with(b"{") && attrs.ends_with(b"}");
     (attrs.is_empty() || is_object).then_some(Found { stderr, stamp, attrs })
 }
 
-/// Writes the string at the beginning of `body` into `text`; what follows, from its closing quote on. `None` for escapes that
-/// the shim doesn't write.
+/// Unescapes the JSON string at the start of `body` into `text`, and returns the rest from the closing quote on.
+/// Returns `None` for escapes that the shim does not write.
 fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     let mut rest = body;
     loop {
@@ -130,7 +131,7 @@ fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// The character below 0x80 that four hexadecimal digits are.
+/// Decodes the four hexadecimal digits of a `\u` escape. Returns `None` unless the character is ASCII.
 fn control(digits: &[u8]) -> Option<u8> {
     let text = std::str::from_utf8(digits.strip_prefix(b"00")?).ok()?;
     u8::from_str_radix(text, 16).ok().filter(u8::is_ascii)
@@ -157,7 +158,7 @@ mod tests {
             br#"{"log":"a\u0001\t\"\n","stream":"stderr","attrs":{"x":"y"},"time":"2026-11-24T12:39:59.999999999Z"}"#;
         let expected = (at, stamp.to_owned(), true, b"a\x01\t\"\n".to_vec(), r#"{"x":"y"}"#.to_owned());
         assert_eq!(owned(ours), Some(expected));
-        // Docker leaves zeros of the fraction out, and escapes more.
+        // Docker omits trailing zeros in the fraction and escapes more characters.
         let theirs = br#"{"log":"\u003ca\u00e4\ud83d\ude00\n","stream":"stdout","time":"2026-11-24T12:39:59.5Z"}"#;
         let stamp = "2026-11-24T12:39:59.500000000Z".to_owned();
         let expected = (1_795_523_999_500_000_000, stamp, false, "<aä😀\n".into(), String::new());

@@ -1,7 +1,10 @@
-//! What containers have written: Docker's json-file logs, as the shim writes and rotates them.
+//! Reads container logs in Docker's json-file format, as written and rotated by the shim.
 //!
-//! - [`line`]: one line of the file · [`time`]: its time · [`collect`]: what becomes of it; all pure
-//! - [`files`]: the set of rotated files · [`reader`]: forwards through them, and on while they grow · [`tail`]: the last N lines
+//! - [`line`], [`time`]: parse a log line and its timestamp (pure)
+//! - [`collect`]: batches the parsed lines (pure)
+//! - [`files`]: opens the set of rotated files
+//! - [`reader`]: reads the files forwards and follows new output
+//! - [`tail`]: finds the last N lines
 
 mod collect;
 mod files;
@@ -25,23 +28,23 @@ pub use line::Line;
 pub use reader::{Progress, Reader};
 pub use time::parse_rfc3339;
 
-/// How often a followed file is looked at.
+/// The interval at which a followed log file is polled.
 const POLL: Duration = Duration::from_millis(50);
-/// Batches that wait for a slow reader.
+/// The number of batches that are buffered for a slow consumer.
 const AHEAD: usize = 2;
 
-/// Which records are wanted.
+/// Selects the log records to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Query {
-    /// Only the last so many lines.
+    /// The maximum number of lines to return from the end of the log.
     pub tail: Option<u64>,
-    /// Not those that are older.
+    /// Records older than this time are skipped.
     pub since: Option<Timestamp>,
-    /// Not those that are newer.
+    /// Records newer than this time are skipped.
     pub until: Option<Timestamp>,
-    /// Those of standard output.
+    /// Whether to include standard output.
     pub stdout: bool,
-    /// Those of standard error.
+    /// Whether to include standard error.
     pub stderr: bool,
 }
 
@@ -65,17 +68,19 @@ impl Query {
     }
 }
 
-/// What a reading hands over: batches of what `C` collects.
+/// A channel that delivers the batches produced by the collector `C`.
 type Batches<C> = mpsc::Receiver<Result<<C as Collect>::Batch>>;
 
-/// Reads what is there of the log at `path`, in batches. The channel is bounded; dropping the receiver ends the reading.
+/// Reads the current contents of the log at `path` in batches. The channel is bounded, and dropping the receiver stops
+/// the read.
 pub fn read<C: Collect>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
     follow(path, query, collect, std::future::ready(()))
 }
 
-/// Reads the log at `path`, and goes on while it grows until `ended` (the container's run has) and all is read.
+/// Reads the log at `path` and follows new output. Stops when `ended` has resolved, which signals that the container
+/// exited, and all output is read.
 ///
-/// A missing file is one that nothing has been written to yet.
+/// A missing file is treated as an empty log.
 pub fn follow<C: Collect>(
     path: PathBuf,
     query: Query,
@@ -85,7 +90,7 @@ pub fn follow<C: Collect>(
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::spawn(async move {
         if let Err(error) = pump(&path, query, collect, &sender, ended).await {
-            // The reader may have gone; then nobody wants to know.
+            // Ignore the error if the receiver was dropped.
             let _ = sender.send(Err(error)).await;
         }
     });
@@ -118,7 +123,7 @@ async fn pump<C: Collect>(
             Progress::Drained => {}
         }
         tokio::select! {
-            // What was written before the end may have come after the last look, so there is one more.
+            // Read once more, because the container may have written output between the last poll and its exit.
             () = &mut ended => is_last_round = true,
             () = sender.closed() => return Ok(()),
             () = tokio::time::sleep(POLL) => is_last_round = is_past(query.until),
@@ -135,7 +140,7 @@ fn read_batch<C: Collect>(mut reader: Reader, mut collect: C) -> Result<(Reader,
     }
 }
 
-/// Whether nothing that is wanted can be written any more.
+/// Returns whether `until` has passed, so that no future record can match.
 fn is_past(until: Option<Timestamp>) -> bool {
     until.is_some_and(|until| crate::clock::wall() > until)
 }

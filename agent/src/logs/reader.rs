@@ -1,4 +1,4 @@
-//! Reading a log forwards, across rotations, and on while it grows.
+//! Reads a log forwards across rotations, and follows it as it grows.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,23 +16,24 @@ use super::line::{Decoder, LONGEST_LINE, Line};
 use super::{Query, tail};
 use crate::{Error, Result};
 
-/// Read at once.
+/// The size of each read, in bytes.
 const CHUNK: usize = 256 * 1024;
-/// A file's time of change comes from a coarser clock than its lines' times, and may be a little behind them.
+/// The tolerance for file modification times. They come from a coarser clock than line timestamps and can lag slightly
+/// behind.
 const CLOCK_SLACK: Duration = Duration::from_secs(1);
 
-/// Whether there may be more.
+/// Indicates whether a log reader has more to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// There is more to read at once.
+    /// More data is available immediately.
     More,
-    /// All that was written has been read.
+    /// All data written so far has been read.
     Drained,
-    /// What comes later isn't wanted.
+    /// No later record can match the query.
     Done,
 }
 
-/// A place in a log.
+/// A cursor that reads a log across its rotated files.
 #[derive(Debug)]
 pub struct Reader {
     path: PathBuf,
@@ -46,28 +47,28 @@ pub struct Reader {
 struct Position {
     source: Source,
     id: FileId,
-    /// What was read; its first `partial` bytes are the beginning of a line that isn't read to its end.
+    /// The read buffer. Its first `partial` bytes are the start of an incomplete line.
     buffer: Vec<u8>,
     partial: usize,
-    /// That line is too long to be one of ours and is passed over.
+    /// Whether the incomplete line is being skipped because it is longer than any that the shim writes.
     skipping: bool,
 }
 
-/// What one reading of a file gave.
+/// The result of one read from a log file.
 enum Step {
-    /// Lines, maybe.
+    /// Data was read, possibly including complete lines.
     Read,
-    /// The file's end.
+    /// The end of the file was reached.
     End,
-    /// A line after which nothing is wanted.
+    /// A line past the end of the query's time range was found.
     Stop,
 }
 
 impl Reader {
-    /// Opens the log at `path` where the records of `query` begin.
+    /// Opens the log at `path`, positioned at the first record that `query` can match.
     ///
     /// # Errors
-    /// If a file can't be opened or read.
+    /// Fails if a file cannot be opened or read.
     pub fn open(path: &Path, query: Query) -> Result<Self> {
         let mut files = open_all(path)?;
         let (first, offset) = match query.tail {
@@ -80,10 +81,10 @@ impl Reader {
         Ok(Self { path: path.into(), query, current, next, decoder: Decoder::default() })
     }
 
-    /// Reads some more lines into `out`.
+    /// Reads the next lines into `out`.
     ///
     /// # Errors
-    /// If the file can't be read.
+    /// Fails if the file cannot be read.
     pub fn read(&mut self, out: &mut impl Collect) -> Result<Progress> {
         if let Some(progress) = self.read_current(out)? {
             return Ok(progress);
@@ -95,19 +96,19 @@ impl Reader {
         if FileId::at(&self.path).map_err(Error::io("look at", &self.path))? == Some(id) {
             return Ok(Progress::Drained);
         }
-        // It has been rotated away. What was written before that can be read now, and nothing comes after it.
+        // The file has been rotated and no longer grows. Read what was written just before the rotation.
         match self.read_current(out)? {
             Some(progress) => Ok(progress),
             None => self.move_on(),
         }
     }
 
-    /// `None` at the end of the current file.
+    /// Reads from the current file. Returns `None` at its end.
     fn read_current(&mut self, out: &mut impl Collect) -> Result<Option<Progress>> {
         let Some(position) = &mut self.current else { return Ok(None) };
         let query = &self.query;
         let step = position.read(&mut self.decoder, &mut |line| {
-            // After one of tomorrow, as before a clock was set back, others of today follow.
+            // A timestamp in the future means that the clock was set back, so matching lines may still follow.
             if query.is_after(&line) && line.at <= crate::clock::wall() {
                 return ControlFlow::Break(());
             }
@@ -126,7 +127,8 @@ impl Reader {
         })
     }
 
-    /// Finds the files that are newer than the current one; if that is gone, all that are left are.
+    /// Queues the files that are newer than the current file and moves to the first of them. If the current file was
+    /// deleted, all remaining files are newer.
     fn move_on(&mut self) -> Result<Progress> {
         let mut files = open_all(&self.path)?;
         let known = self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is(position.id)));
@@ -146,14 +148,14 @@ impl Position {
         Ok(Self { id: file.id, source: file.source(offset)?, buffer: Vec::new(), partial: 0, skipping: false })
     }
 
-    /// Reads what there is, up to a bound. Damaged lines are passed over.
+    /// Reads up to one chunk and passes each complete line to `take`. Corrupt lines are skipped.
     fn read(&mut self, decoder: &mut Decoder, take: &mut impl FnMut(Line<'_>) -> ControlFlow<()>) -> io::Result<Step> {
         self.note_truncation()?;
         self.buffer.resize(self.partial + CHUNK, 0);
         let count = self.source.read(&mut self.buffer[self.partial..])?;
         let filled = self.partial + count;
         if count == 0 {
-            // A follower that waits shall hold little.
+            // Free the buffer, so that an idle follower uses little memory.
             self.buffer.truncate(self.partial);
             self.buffer.shrink_to_fit();
             return Ok(Step::End);
@@ -176,7 +178,7 @@ impl Position {
         Ok(Step::Read)
     }
 
-    /// Keeps the beginning of a line that isn't read to its end.
+    /// Moves the incomplete last line to the start of the buffer.
     fn keep(&mut self, start: usize, filled: usize) {
         self.partial = filled - start;
         if self.skipping || self.partial > LONGEST_LINE {
@@ -185,7 +187,8 @@ impl Position {
         self.buffer.copy_within(start..start + self.partial, 0);
     }
 
-    /// A log that keeps one file only may be emptied when full; a torn line is cut off.
+    /// Rewinds if the file was truncated. A single-file log is emptied when it is full, and a partially written line
+    /// may be cut off.
     fn note_truncation(&mut self) -> io::Result<()> {
         let Source::Plain { file, offset } = &mut self.source else { return Ok(()) };
         let size = file.metadata()?.size();
@@ -199,7 +202,7 @@ impl Position {
     }
 }
 
-/// The oldest file that was still written to at `since`.
+/// Returns the index of the oldest file that was modified at or after `since`.
 fn first_since(files: &[LogFile], since: Option<Timestamp>) -> io::Result<usize> {
     let Some(since) = since else { return Ok(0) };
     let since = UNIX_EPOCH + Duration::from_nanos(u64::try_from(since.0).unwrap_or(0));

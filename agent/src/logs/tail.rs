@@ -1,4 +1,5 @@
-//! Where the last N lines of a log begin: from its end, but for compressed files, which can only be read forwards.
+//! Finds the start of the last N lines of a log. Uncompressed files are scanned backwards, and compressed files have to
+//! be scanned forwards.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -9,10 +10,10 @@ use super::Query;
 use super::files::{LogFile, read_packed};
 use super::line::{Decoder, LONGEST_LINE, Line};
 
-/// Read at once.
+/// The size of each read, in bytes.
 const CHUNK: u64 = 64 * 1024;
 
-/// Counts lines from the last to the first.
+/// Counts matching lines from the last to the first.
 struct Count<'a> {
     query: &'a Query,
     wanted: u64,
@@ -20,7 +21,7 @@ struct Count<'a> {
 }
 
 impl Count<'_> {
-    /// Whether `line` lies before the last `wanted` lines.
+    /// Counts `line` and returns whether it precedes the last `wanted` lines.
     fn is_before(&mut self, line: &Line<'_>) -> bool {
         if !self.query.wants_stream(line) || self.query.is_after(line) {
             return false;
@@ -28,7 +29,7 @@ impl Count<'_> {
         if self.query.is_before(line) {
             return true;
         }
-        // A piece without a newline belongs to the line that ends after it.
+        // A record without a newline is part of the line that a later record completes.
         if line.text.ends_with(b"\n") || self.found == 0 {
             if self.found == self.wanted {
                 return true;
@@ -39,8 +40,8 @@ impl Count<'_> {
     }
 }
 
-/// The place in `files` (oldest first) from which reading yields the last `wanted` lines that `query` wants: index of the
-/// file and offset in its text.
+/// Returns the position of the last `wanted` lines that match `query`, as an index into `files` (oldest first) and an
+/// offset into that file's uncompressed contents.
 pub fn find(files: &[LogFile], query: &Query, wanted: u64) -> io::Result<(usize, u64)> {
     let mut count = Count { query, wanted, found: 0 };
     for (index, file) in files.iter().enumerate().rev() {
@@ -58,8 +59,8 @@ pub fn find(files: &[LogFile], query: &Query, wanted: u64) -> io::Result<(usize,
 fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>> {
     let mut decoder = Decoder::default();
     let mut start = file.metadata()?.len();
-    // From `start` to the next newline that is known: a line whose beginning isn't read yet. What follows the last newline
-    // of the file is a torn line.
+    // The bytes from `start` to the next newline: a line whose beginning has not been read yet. Bytes after the file's
+    // last newline are a partially written line.
     let mut pending = Vec::new();
     let mut is_torn = true;
     while start > 0 {
@@ -85,7 +86,7 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
             }
         }
         pending = bytes;
-        // Too long to be one of ours; its rest won't be taken for a line either.
+        // The shim never writes lines this long. Drop it, because its remainder will not parse as a line either.
         if pending.len() > LONGEST_LINE {
             pending.clear();
         }
@@ -95,13 +96,13 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
     Ok(stops.then_some(length))
 }
 
-/// What of a compressed file's text is wanted, as far as it is read.
+/// The state of a forward scan through a compressed file.
 struct Ahead {
-    /// Where each of its last wanted lines begins.
+    /// The start offsets of the last matching lines.
     lines: VecDeque<u64>,
-    /// Where the line began that has no newline yet.
+    /// The start offset of the line that has no newline yet.
     unfinished: Option<u64>,
-    /// The end of what is older than the query's time.
+    /// The end offset of the last record that is older than the query's `since`.
     too_old: Option<u64>,
 }
 
@@ -125,7 +126,7 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
             }
         }
     })?;
-    // The rest of the line may be in the next file, where it was counted.
+    // An unfinished line may continue in the next file, where it has already been counted.
     if let Some(begin) = ahead.unfinished.filter(|_| count.found == 0 && wanted > 0) {
         ahead.lines.push_back(begin);
         if ahead.lines.len() as u64 > wanted {
@@ -136,12 +137,12 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
     if count.found < count.wanted {
         return Ok(ahead.too_old);
     }
-    // With the lines already found in newer files, one that continues there counts from here.
+    // If newer files already supplied enough lines, the first of them may start in this file.
     let unfinished = ahead.unfinished.filter(|_| count.wanted > 0);
     Ok(Some(ahead.lines.front().copied().or(unfinished).unwrap_or(end)))
 }
 
-/// Hands every line of a compressed file over, with where it begins and ends; where the text ends.
+/// Calls `take` for each line of a compressed file, with its start and end offsets. Returns the uncompressed length.
 fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::Result<u64> {
     let mut unpacked = file.unpacked()?;
     let mut decoder = Decoder::default();

@@ -1,4 +1,4 @@
-//! On real files, rotated as the shim does it.
+//! Tests that read real files, rotated in the same way as by the shim.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -27,7 +27,7 @@ fn rotate(path: &Path, files: u32) {
     fs::rename(path, numbered(1)).unwrap();
 }
 
-/// Compresses a rotated file as the shim does it.
+/// Compresses a rotated file in the same way as the shim.
 fn pack(path: &Path, number: u32) {
     use std::os::unix::fs::MetadataExt;
     let plain = PathBuf::from(format!("{}.{number}", path.display()));
@@ -183,7 +183,7 @@ fn a_reader_goes_on_after_what_it_has_read_was_compressed() {
     pack(&path, 1);
     append(&path, &encode(4, false, "four\n"));
     assert_eq!(drain(&mut reader), ["two\n", "three\n", "four\n"]);
-    // In the middle of a rotation one number is missing.
+    // Simulate the gap in the numbering that exists during a rotation.
     fs::rename(dir.path().join("c.log.1.gz"), dir.path().join("c.log.3.gz")).unwrap();
     fs::rename(dir.path().join("c.log.2.gz"), dir.path().join("c.log.1.gz")).unwrap();
     assert_eq!(all(&path, Query::default()).len(), 4);

@@ -1,9 +1,9 @@
-//! Times as log files have them. Pure.
+//! Parses the timestamps in log files. Pure.
 
 use model::Timestamp;
 
-/// `2006-01-02T15:04:05.999999999Z`, with up to nine digits of fraction or none, or an offset instead of `Z`; the instant
-/// in nanoseconds since the epoch.
+/// Parses an RFC 3339 timestamp such as `2006-01-02T15:04:05.999999999Z`. The fraction is optional and may have up to
+/// nine digits. The zone is `Z` or a numeric offset.
 pub fn parse_rfc3339(bytes: &[u8]) -> Option<Timestamp> {
     let marks = [(4, b'-'), (7, b'-'), (13, b':'), (16, b':')];
     if bytes.len() < 20
@@ -27,7 +27,7 @@ fn number(digits: &[u8]) -> Option<i64> {
     digits.iter().try_fold(0i64, |value, digit| digit.is_ascii_digit().then(|| value * 10 + i64::from(digit - b'0')))
 }
 
-/// Nanoseconds, and what follows the fraction.
+/// Parses an optional fraction of a second. Returns it in nanoseconds, with the remaining input.
 fn fraction(rest: &[u8]) -> Option<(i64, &[u8])> {
     let Some(digits) = rest.strip_prefix(b".") else { return Some((0, rest)) };
     let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -38,7 +38,7 @@ fn fraction(rest: &[u8]) -> Option<(i64, &[u8])> {
     Some((number(&digits[..count])? * scale, &digits[count..]))
 }
 
-/// Seconds east of Greenwich.
+/// Parses a time zone into its offset from UTC, in seconds.
 fn offset(zone: &[u8]) -> Option<i64> {
     match zone {
         b"Z" | b"z" => Some(0),
@@ -50,7 +50,7 @@ fn offset(zone: &[u8]) -> Option<i64> {
     }
 }
 
-/// Days since the epoch (Howard Hinnant, "chrono-compatible low-level date algorithms").
+/// Returns the number of days since the Unix epoch (Howard Hinnant, "chrono-compatible low-level date algorithms").
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);

@@ -1,4 +1,4 @@
-//! Secrets and configs as files. Secrets live in a tmpfs of the run directory and nowhere else.
+//! Writes secrets and configs as files. Secrets are written only to a tmpfs in the run directory.
 
 use std::fs;
 use std::io::Write;
@@ -11,8 +11,8 @@ use rustix::fs::{Mode, fchmod};
 
 use crate::{Error, Result};
 
-/// Mounts the tmpfs that secrets are kept in, unless it is there from an earlier daemon. Never swapped out where the kernel
-/// can promise that (`noswap`, Linux 6.4).
+/// Mounts the tmpfs for secrets, unless a previous daemon has already mounted it. Swapping is disabled if the kernel
+/// supports that (`noswap`, Linux 6.4).
 pub fn mount_secrets(dir: &Path) -> Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("make", dir))?;
     let fs = rustix::fs::statfs(dir).map_err(Error::io("inspect", dir))?;
@@ -26,22 +26,20 @@ pub fn mount_secrets(dir: &Path) -> Result<()> {
     with("mode=0700,noswap").or_else(|_| with("mode=0700")).map_err(Error::io("mount a tmpfs on", dir))
 }
 
-/// What the secrets and configs of one container hold, in the order of its spec.
+/// The payloads of a container's secrets and configs, in the order of its spec.
 #[derive(Debug, Clone, Default)]
 pub struct Contents {
-    /// Of secrets.
     pub secrets: Vec<SecretData>,
-    /// Of configs.
     pub configs: Vec<Vec<u8>>,
 }
 
 impl Contents {
-    /// Whether there are none.
+    /// Returns whether there are no payloads.
     pub fn is_empty(&self) -> bool {
         self.secrets.is_empty() && self.configs.is_empty()
     }
 
-    /// Checks that there is one for each of the spec, or none at all.
+    /// Checks that the secrets and the configs each have either no payloads or one per entry in `spec`.
     pub fn check(&self, spec: &ContainerSpec) -> Result<()> {
         for (kind, given, wanted) in
             [("secrets", self.secrets.len(), spec.secrets.len()), ("configs", self.configs.len(), spec.configs.len())]
@@ -55,7 +53,7 @@ impl Contents {
     }
 }
 
-/// Gives a file that was placed before its owner was known the owner and rights that it is to have.
+/// Sets the final owner and mode of a file that was written before its owner was known.
 pub fn settle(path: &Path, target: &FileTarget, owner: (u32, u32)) -> Result<PathBuf> {
     let settle = || -> std::io::Result<()> {
         std::os::unix::fs::chown(path, Some(owner.0), Some(owner.1))?;
@@ -66,7 +64,8 @@ pub fn settle(path: &Path, target: &FileTarget, owner: (u32, u32)) -> Result<Pat
     Ok(path.to_path_buf())
 }
 
-/// Writes a file for one container; nobody sees it half written or with other rights.
+/// Writes a secret or config file atomically, so that it is never visible partially written or with the wrong
+/// permissions.
 pub fn place(dir: &Path, name: &str, content: &[u8], target: &FileTarget, owner: (u32, u32)) -> Result<PathBuf> {
     let path = dir.join(name);
     let staged = dir.join(format!(".{name}.new"));

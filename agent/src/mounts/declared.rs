@@ -1,4 +1,4 @@
-//! The mounts that a spec declares, each made ready on the host.
+//! Prepares the mounts that a container spec declares.
 
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -14,10 +14,10 @@ use crate::bundle::MountPoint;
 use crate::containers::Record;
 use crate::{Error, Result};
 
-/// Since when a mount and all below it can be made read-only at once (mount_setattr(2)).
+/// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).
 const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
 
-/// The mount at `index` of the record's spec.
+/// Prepares `mount`, which is entry `index` of the container's spec.
 pub fn point(record: &Record, index: usize, mount: &Mount, sources: &Sources<'_>) -> Result<MountPoint> {
     match &mount.source {
         MountSource::Volume { no_copy, subpath, .. } => {
@@ -42,7 +42,7 @@ pub fn point(record: &Record, index: usize, mount: &Mount, sources: &Sources<'_>
         }
         MountSource::Bind { path, create, propagation, recursive, relabel } => {
             let source = host_path(path, *create)?;
-            // Without SELinux it is of no effect, which the user is told when the container is made.
+            // Relabeling has no effect without SELinux. The user gets a warning when the container is created.
             if let Some(label) = relabel.filter(|_| has_selinux() && sources.for_run(record)) {
                 super::relabel::relabel(&source, label, record)?;
             }
@@ -62,8 +62,8 @@ pub fn point(record: &Record, index: usize, mount: &Mount, sources: &Sources<'_>
     }
 }
 
-/// A private copy of what the node has mounted for volumes and images would keep their file systems busy: a bind that meets the
-/// node's `own` directory receives what becomes of them, as with Docker.
+/// Changes `rprivate` to `rslave` if `source` overlaps the data directory, as Docker does. A private copy of the node's
+/// volume and image mounts would keep their filesystems busy.
 fn beside(own: &Path, source: &Path, propagation: Propagation) -> Propagation {
     match propagation {
         Propagation::Rprivate if own.starts_with(source) || source.starts_with(own) => Propagation::Rslave,
@@ -113,7 +113,7 @@ fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]
     MountPoint { target: mount.target.clone(), kind: "tmpfs", source: "tmpfs".into(), options: all }
 }
 
-/// The files of an image, mounted for whoever needs them.
+/// Mounts an image's files on behalf of the current holder, and returns the mount point.
 fn image_files(image: &str, id: Option<&str>, sources: &Sources<'_>) -> Result<PathBuf> {
     let found = sources.images.store.get(id.unwrap_or(image))?;
     let layers = sources.images.store.prepare(&found, sources.images.unpacker)?;
@@ -123,8 +123,10 @@ fn image_files(image: &str, id: Option<&str>, sources: &Sources<'_>) -> Result<P
     Ok(point)
 }
 
-/// A directory or file of a volume or image. The kernel looks it up, and follows links that do not lead out; what was found is mounted at a
-/// place of its own: its path may lead elsewhere by the time that the container is made.
+/// Mounts a subpath of a volume or image, and returns the mount point.
+///
+/// The kernel resolves the subpath and follows only symlinks that stay inside the volume or image. The result gets a
+/// dedicated mount point, because the path could resolve differently by the time the container is created.
 fn part(
     record: &Record,
     index: usize,
@@ -145,14 +147,14 @@ fn part(
         _ => return Err(refused(rustix::io::Errno::NOTDIR)),
     };
     let held = sources.volumes.held();
-    // A copy for a container that doesn't run has a place of its own.
+    // File operations on a stopped container use a separate mount point.
     let point = match sources.for_run(record) {
         true => held.part_point(record.id, index),
         false => held.image_point(&format!("{}-{index}", sources.holder)),
     };
     let mount = |point: &Path| {
         if is_file {
-            // It can only be mounted on a file.
+            // A file can only be mounted on a file.
             fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(Error::io("make", point))?;
         }
         attach(&found, point)

@@ -1,4 +1,4 @@
-//! What the options of the local volume driver mean. Pure.
+//! Parses the options of the `local` volume driver. Pure.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -8,31 +8,31 @@ use nix::mount::MsFlags;
 
 use crate::{Error, Result};
 
-/// How a volume comes by its files.
+/// The storage that backs a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Driver {
-    /// It is a directory of its own.
+    /// A directory that Orca manages.
     Directory,
-    /// It is a directory of the host.
+    /// An existing directory on the host.
     Path(PathBuf),
-    /// It is mounted (mount(2)).
+    /// A filesystem that is mounted with mount(2).
     Mounted(FileSystem),
 }
 
 /// The arguments of mount(2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSystem {
-    /// `tmpfs`, `nfs`, `ext4`.
+    /// The filesystem type, such as `tmpfs`, `nfs` or `ext4`.
     pub kind: String,
-    /// What is mounted.
+    /// The device or remote path to mount.
     pub device: String,
-    /// Options that the kernel takes as bits.
+    /// The options that mount(2) takes as flags.
     pub flags: MsFlags,
-    /// The others.
+    /// The remaining, filesystem-specific options.
     pub data: String,
 }
 
-/// Options that are bits, and whether they set or clear them (mount(8)).
+/// The mount options that map to flags, and whether each sets or clears its flag (mount(8)).
 const FLAGS: [(&str, bool, MsFlags); 24] = [
     ("defaults", true, MsFlags::empty()),
     ("rw", false, MsFlags::MS_RDONLY),
@@ -61,10 +61,10 @@ const FLAGS: [(&str, bool, MsFlags); 24] = [
 ];
 
 impl Driver {
-    /// The driver of a volume.
+    /// Determines a volume's backing storage from its driver options.
     ///
     /// # Errors
-    /// [`Error::Volume`] naming the option that can't be had.
+    /// Returns [`Error::Volume`], which names the invalid or unsupported option.
     pub fn of(name: &str, spec: &VolumeSpec) -> Result<Self> {
         let refused = |reason: String| Err(Error::Volume { name: name.into(), reason });
         for key in spec.driver_opts.keys() {
@@ -113,17 +113,18 @@ impl Driver {
     }
 }
 
-/// What the option begins with that says where a server is.
+/// The prefix of the mount option that specifies the file server.
 const SERVER: &str = "addr=";
 
 impl FileSystem {
-    /// The server of a file system of another machine, as the user has named it.
+    /// Returns the server of an NFS or CIFS filesystem, as the user specified it.
     pub fn server(&self) -> Option<&str> {
         let of_network = self.kind.starts_with("nfs") || self.kind == "cifs";
         self.data.split(',').filter(|_| of_network).find_map(|option| option.strip_prefix(SERVER))
     }
 
-    /// Its options with the server's address, which is all that the kernel takes: it asks no name server.
+    /// Returns the mount options with the server replaced by `address`. The kernel accepts only IP addresses and does
+    /// not resolve hostnames.
     pub fn data_with(&self, address: IpAddr) -> String {
         let options = self.data.split(',').map(|option| match option.starts_with(SERVER) {
             true => format!("{SERVER}{address}"),

@@ -1,7 +1,8 @@
-//! Secrets and configs that are templates, filled in for one container. Pure.
+//! Renders templated secrets and configs for one container. Pure.
 //!
-//! As Docker's: `{{.Service.Name}}`, `{{.Node.Hostname}}`, `{{.Task.Slot}}`, and the functions `env`, `secret` and `config`, which find
-//! variables of the container and what its other files hold.
+//! As in Docker, templates can use fields such as `{{.Service.Name}}`, `{{.Node.Hostname}}` and `{{.Task.Slot}}`. The
+//! functions `env`, `secret` and `config` return the container's environment variables and the contents of its other
+//! secrets and configs.
 
 use model::{ContainerSpec, FileTarget};
 use serde_json::json;
@@ -10,24 +11,24 @@ use template::{Functions, Missing, Template, Value};
 use crate::placeholders::Placeholders;
 use crate::{Error, Result};
 
-/// What templates of one container may name.
+/// The data that a container's templates can refer to.
 pub struct Facts<'a> {
-    /// The container.
     pub spec: &'a ContainerSpec,
-    /// What it is a task of, and where.
+    /// The task, service and node fields.
     pub names: &'a Placeholders,
-    /// `x86_64` or `aarch64`.
+    /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: &'a str,
-    /// What its secret of this number holds.
+    /// Returns the payload of the container's secret at an index.
     pub secret: &'a dyn Fn(usize) -> Option<&'a [u8]>,
-    /// What its config of this number holds.
+    /// Returns the payload of the container's config at an index.
     pub config: &'a dyn Fn(usize) -> Option<&'a [u8]>,
 }
 
-/// Fills a template in. What its files hold is taken as it is, if they are templates, too.
+/// Renders a template. Secrets and configs that it includes are inserted verbatim, even if they are templates
+/// themselves.
 ///
 /// # Errors
-/// [`Error::Template`] with the name of the file, and nothing of what secrets hold.
+/// Returns [`Error::Template`], which names the file and never includes secret data.
 pub fn fill(kind: &'static str, name: &str, text: &[u8], facts: &Facts<'_>) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
     let text = std::str::from_utf8(text).map_err(|_| failed("it is not text".into()))?;
@@ -59,7 +60,7 @@ fn data(facts: &Facts<'_>) -> Value {
 fn find(function: &str, wanted: &str, facts: &Facts<'_>) -> Result<String, String> {
     let spec = facts.spec;
     let content = match function {
-        // As Docker, nothing for a variable that there is not.
+        // As in Docker, an unset variable expands to an empty string.
         "env" => return Ok(spec.env.get(wanted).cloned().unwrap_or_default()),
         "secret" => {
             let index = spec.secrets.iter().position(|file| is(&file.file, &file.secret, wanted));
@@ -74,7 +75,8 @@ fn find(function: &str, wanted: &str, facts: &Facts<'_>) -> Result<String, Strin
     String::from_utf8(content.to_vec()).map_err(|_| format!("{function} target {wanted} is not text"))
 }
 
-/// Whether a file is meant: by where it is in the container, whole or from the directory of its kind, or by what it is called.
+/// Returns whether `wanted` refers to this secret or config. It can be the absolute target path, the path relative to
+/// the default directory, or the object's name.
 fn is(file: &FileTarget, name: &str, wanted: &str) -> bool {
     let short = file.path.strip_prefix("/run/secrets/").unwrap_or_else(|| file.path.trim_start_matches('/'));
     file.path == wanted || short == wanted || name == wanted

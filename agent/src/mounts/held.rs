@@ -1,8 +1,8 @@
-//! File systems that the agent itself mounts: volumes that are more than directories, images, parts of volumes.
+//! Reference-counted mounts on the host: volumes backed by filesystems, images, and subpaths.
 //!
-//! Each is mounted when the first container needs it and unmounted when the last one has ended. Who needs what is known from
-//! the containers that run, so a daemon that was killed leaves nothing that the next one does not find: it holds what
-//! running containers hold and unmounts the rest.
+//! Each is mounted when the first container needs it and unmounted when the last one exits. The references can be
+//! rebuilt from the running containers, so a killed daemon leaks nothing. The next daemon registers the mounts of
+//! running containers and unmounts the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,18 +18,19 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use crate::locks::Locks;
 use crate::{Error, Result};
 
-/// Mounts and those who hold them.
+/// A set of host mounts, each with the holders that use it.
 #[derive(Debug)]
 pub struct HeldMounts {
     root: PathBuf,
-    /// Never locked while anything is mounted: a server that does not answer holds up only those who want what is its own.
+    /// The holders of each mount point. Never locked during a mount, so an unresponsive file server blocks only the
+    /// callers that need that server.
     holders: Mutex<BTreeMap<PathBuf, BTreeSet<String>>>,
-    /// Held while something is mounted at a point or unmounted there; points are as the table of mounts has them.
+    /// Per-mount-point locks, held while mounting or unmounting. The keys are paths as they appear in the mount table.
     changing: Locks<PathBuf, Mutex<()>>,
 }
 
 impl HeldMounts {
-    /// Mounts of images and parts of volumes are made in `root`.
+    /// Creates an empty set. Image and subpath mount points are created in `root`.
     pub fn new(root: PathBuf) -> Self {
         Self { root, holders: Mutex::default(), changing: Locks::default() }
     }
@@ -38,26 +39,26 @@ impl HeldMounts {
         self.holders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where an image is mounted.
+    /// Returns the mount point for an image.
     pub fn image_point(&self, id: &str) -> PathBuf {
         self.root.join(format!("image-{}", id.trim_start_matches("sha256:")))
     }
 
-    /// Where a container's part of a volume or image is mounted; `index` is the mount's number in its spec.
+    /// Returns the mount point for a volume or image subpath. `index` is the mount's position in the container's spec.
     pub fn part_point(&self, container: ContainerId, index: usize) -> PathBuf {
         self.root.join(format!("{container}-{index}"))
     }
 
-    /// Has `point` mounted for `holder`: with `make` unless it is mounted already.
+    /// Adds `holder` as a user of `point`, first calling `make` to mount it if it is not mounted.
     ///
     /// # Errors
-    /// Whatever `make` fails with; nobody holds it then.
+    /// Returns any error from `make`, in which case `holder` is not added.
     pub fn hold(&self, point: &Path, holder: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let changing = self.changing.of(listed(point));
         let _alone = changing.lock().unwrap_or_else(PoisonError::into_inner);
-        // One that is mounted is not looked into: its server may not answer.
+        // Do not access a path that is already mounted, because its file server may be unresponsive.
         if !is_mounted(point)? {
-            // On which a part of a volume was to be mounted.
+            // Remove a leftover file that was the mount point of a subpath.
             if fs::symlink_metadata(point).is_ok_and(|left| left.is_file()) {
                 fs::remove_file(point).map_err(Error::io("remove", point))?;
             }
@@ -69,12 +70,13 @@ impl HeldMounts {
         Ok(())
     }
 
-    /// Notes that a container of an earlier daemon's holds `point`, if it is mounted.
+    /// Adds `holder` as a user of `point` without mounting it, for example for a container that the previous daemon
+    /// started.
     pub fn adopt(&self, point: &Path, holder: &str) {
         self.holders().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
     }
 
-    /// Lets go of everything that `holder` has, and unmounts what nobody else has.
+    /// Releases all mounts of `holder`, and unmounts those that have no other holder.
     pub fn release(&self, holder: &str) {
         let of_holder = |(point, by): (&PathBuf, &BTreeSet<String>)| by.contains(holder).then(|| point.clone());
         let points: Vec<PathBuf> = self.holders().iter().filter_map(of_holder).collect();
@@ -87,7 +89,7 @@ impl HeldMounts {
         }
     }
 
-    /// Whether nobody holds the point any more.
+    /// Removes `holder` from `point`, and returns whether it was the last holder.
     fn let_go(&self, point: &Path, holder: &str) -> bool {
         let mut holders = self.holders();
         let Some(by) = holders.get_mut(point) else { return false };
@@ -99,12 +101,13 @@ impl HeldMounts {
         last
     }
 
-    /// Unmounts what an earlier daemon has left mounted here or below `volumes`, and nobody holds.
+    /// Unmounts everything below the mount root or `volumes` that has no holder, such as mounts left by the previous
+    /// daemon.
     pub fn settle(&self, volumes: &Path) {
         for root in [self.root.as_path(), volumes] {
             for point in mounted_at(root).unwrap_or_default().into_iter().rev().filter(|point| *point != real(root)) {
                 let changing = self.changing.of(point.clone());
-                // Where it is being mounted there will be a holder in a moment.
+                // Skip a point that is being mounted, because it is about to get a holder.
                 let Ok(_alone) = changing.try_lock() else { continue };
                 if !self.holders().keys().any(|held| listed(held) == point) {
                     self.unmount(&point);
@@ -114,13 +117,14 @@ impl HeldMounts {
     }
 
     fn unmount(&self, point: &Path) {
-        // Containers have mounts of their own; a lazy unmount ends ours however busy the file system is.
+        // Containers have their own copies of the mount. A lazy unmount removes the host's copy even if the filesystem
+        // is busy.
         if let Err(errno) = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
             tracing::warn!(point = %point.display(), %errno, "a volume's file system stays mounted");
             return;
         }
         if point.starts_with(real(&self.root)) || point.starts_with(&self.root) {
-            // Only an empty one goes: never what might still be mounted there.
+            // Never remove recursively, in case something is still mounted here.
             let _ = fs::remove_dir(point).or_else(|_| fs::remove_file(point));
         }
     }
@@ -129,7 +133,7 @@ impl HeldMounts {
 /// Unmounts everything at or below `dir`.
 ///
 /// # Errors
-/// If something stays mounted: removing the directory would remove what is on it.
+/// Fails if a mount remains. Removing the directory would then delete that mount's files.
 pub fn unmount_all(dir: &Path) -> Result<()> {
     for point in mounted_at(dir)?.into_iter().rev() {
         umount2(&point, MntFlags::MNT_DETACH).map_err(Error::io("unmount", &point))?;
@@ -140,27 +144,27 @@ pub fn unmount_all(dir: &Path) -> Result<()> {
     }
 }
 
-/// What is mounted at `dir` or below it, in the order of mounting.
+/// Returns the mount points at or below `dir`, in mount order.
 fn mounted_at(dir: &Path) -> Result<Vec<PathBuf>> {
     let dir = real(dir);
     Ok(mount_points()?.into_iter().filter(|point| point.starts_with(&dir)).collect())
 }
 
-/// Whether anything is mounted at this very place.
+/// Returns whether `point` itself is a mount point.
 pub fn is_mounted(point: &Path) -> Result<bool> {
     let point = listed(point);
     Ok(mount_points()?.contains(&point))
 }
 
-/// Where things are mounted, in the order of mounting (proc_pid_mountinfo(5)).
+/// Returns all mount points in mount order (proc_pid_mountinfo(5)).
 fn mount_points() -> Result<Vec<PathBuf>> {
     let path = Path::new("/proc/self/mountinfo");
     let text = fs::read_to_string(path).map_err(Error::io("read", path))?;
     Ok(text.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).collect())
 }
 
-/// A mount point as the table of mounts has it. Only what is above it is looked up: what is mounted there may be of a server
-/// that does not answer.
+/// Returns `point` as it appears in the mount table. Only its parent is canonicalized, because the mount itself may
+/// belong to an unresponsive file server.
 fn listed(point: &Path) -> PathBuf {
     match (point.parent(), point.file_name()) {
         (Some(parent), Some(name)) => real(parent).join(name),
@@ -168,12 +172,12 @@ fn listed(point: &Path) -> PathBuf {
     }
 }
 
-/// A directory that is nobody's mount point, as the table of mounts has it.
+/// Canonicalizes a directory that is not itself one of the managed mount points. Returns the path unchanged on error.
 fn real(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
 }
 
-/// Octal escapes of space, tab, newline and backslash.
+/// Decodes mountinfo's octal escapes for space, tab, newline and backslash.
 fn unescape(field: &str) -> PathBuf {
     let mut text = field.to_owned();
     for (escape, plain) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
@@ -182,10 +186,10 @@ fn unescape(field: &str) -> PathBuf {
     text.into()
 }
 
-/// Mounts the layers of an image, topmost first, to be read.
+/// Mounts an image's layers read-only at `point`. `layers` is ordered topmost first.
 ///
 /// # Errors
-/// If the kernel refuses, or there are more layers than one page of options names.
+/// Fails if the kernel rejects the mount, for example because the layer list exceeds one page of options.
 pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
     let open = |path: &PathBuf| -> Result<OwnedFd> {
         let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
@@ -203,10 +207,10 @@ pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
     mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str())).map_err(failed)
 }
 
-/// Mounts at `point` what `found` is open on, whatever its path leads to by now.
+/// Bind-mounts the open file or directory `found` at `point`, regardless of what its path now resolves to.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the kernel rejects the mount.
 pub fn attach(found: &OwnedFd, point: &Path) -> Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC

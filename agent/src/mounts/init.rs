@@ -1,5 +1,5 @@
-//! The program that is the first process of containers that were made with `--init`: this very binary, of which a copy is
-//! mounted, so that no container comes near the one that the daemon runs from. (CVE-2019-5736)
+//! The init binary for containers created with `--init`. It is a copy of the Orca binary, so that no container can
+//! reach the file that the daemon runs from (CVE-2019-5736).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,15 +10,16 @@ use crate::bundle::MountPoint;
 use crate::paths::Paths;
 use crate::{Error, Result};
 
-/// Where Docker has it.
+/// The path of the init binary in the container, as in Docker.
 pub const INIT: &str = "/sbin/docker-init";
 
-/// The mount of the copy, which this daemon makes when it first needs one: an earlier daemon's may be of another version.
+/// Returns the mount for the init binary. Each daemon copies the binary on first use, because an existing copy may be
+/// from another version.
 ///
 /// # Errors
-/// A full disk.
+/// Fails if the copy cannot be written, for example because the disk is full.
 pub fn init(paths: &Paths) -> Result<MountPoint> {
-    // Containers that are made at the same time wait for the one copy.
+    // Containers that are created concurrently wait for the same copy.
     static MADE: Mutex<bool> = Mutex::new(false);
     let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
     let path = paths.init();
@@ -26,7 +27,7 @@ pub fn init(paths: &Paths) -> Result<MountPoint> {
         let new = path.with_extension(format!("{}", std::process::id()));
         fs::copy("/proc/self/exe", &new).map_err(Error::io("write", &new))?;
         fs::set_permissions(&new, fs::Permissions::from_mode(0o555)).map_err(Error::io("set the mode of", &new))?;
-        // Containers that run keep the file that they have.
+        // Replace by rename, so that running containers keep the old file.
         fs::rename(&new, &path).map_err(Error::io("replace", &path))?;
         *made = true;
     }

@@ -1,8 +1,11 @@
-//! What is mounted into containers: volumes, binds, secrets, configs, and the files that Orca writes for each.
+//! Container mounts: volumes, bind mounts, secrets, configs, and the `/etc` files that Orca generates.
 //!
-//! - [`Volumes`]: the node's volumes, of the kinds that `driver` knows · [`HeldMounts`]: what is mounted for them
-//! - [`text`]: hosts and resolv.conf, pure · `contents`: secrets and configs on disk · `filled`: those that are templates
-//! - [`ready`]: everything of one container made ready, as [`MountPoint`]s for its bundle
+//! - [`Volumes`]: the node's volumes, of the types that `driver` supports
+//! - [`HeldMounts`]: reference-counted mounts on the host
+//! - [`text`]: generates `hosts` and `resolv.conf` (pure)
+//! - `contents`: writes secret and config files
+//! - `filled`: renders templated secrets and configs
+//! - [`ready`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
 mod contents;
 mod declared;
@@ -24,5 +27,5 @@ pub use relabel::{has_selinux, label_layers};
 pub use user_database::user_database;
 pub use volumes::{VolumeOwner, VolumeRecord, Volumes, anonymous_name};
 
-#[allow(unused_imports)] // for the docs
+#[allow(unused_imports)] // used by the doc links above
 use crate::bundle::MountPoint;

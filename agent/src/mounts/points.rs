@@ -1,4 +1,4 @@
-//! Everything that one container mounts, made ready on the host.
+//! Prepares all mounts of one container on the host.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -23,66 +23,65 @@ use crate::{Error, Result};
 /// The largest `hosts` or `hostname` file that is read back, in bytes. The container can write to both.
 const OWN_FILE_MAX: u64 = 16 << 20;
 
-/// What the files of a container say about its network.
+/// The network settings that go into a container's `/etc` files.
 #[derive(Debug, Clone)]
 pub struct Names {
-    /// Its host name.
     pub hostname: String,
-    /// Its addresses.
+    /// The container's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// The node as it sees it.
+    /// The node's address as seen from the container, used for `host-gateway`.
     pub gateway: Option<IpAddr>,
-    /// The files of the container whose network it shares.
+    /// The directory with the `/etc` files of the container whose network is shared, if any.
     pub partner: Option<PathBuf>,
 }
 
-/// Where mounts come from.
+/// The node resources and settings that are needed to prepare a container's mounts.
 pub struct Sources<'a> {
     /// The node's directories.
     pub paths: &'a Paths,
     /// The node's volumes.
     pub volumes: &'a Volumes,
-    /// The container's root file system as it is now: its own layer over the image's.
+    /// The container's current root filesystem: its writable layer on top of the image layers.
     pub root: &'a MergedRoot,
     /// The node's images.
     pub images: Images<'a>,
-    /// Secrets and configs.
+    /// The assignments that contain the secret and config payloads.
     pub contents: &'a Assignments,
-    /// Major and minor version of the kernel.
+    /// The kernel's major and minor version.
     pub kernel: (u32, u32),
-    /// This node's name.
+    /// The node's hostname.
     pub hostname: &'a str,
-    /// `x86_64` or `aarch64`.
+    /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: &'a str,
-    /// For whom file systems are mounted.
+    /// The holder on whose behalf filesystems are mounted.
     pub holder: &'a str,
-    /// The container's ids; `None`: the host's.
+    /// The container's ID mappings, or `None` if it uses the host's user namespace.
     pub map: Option<&'a IdMap>,
 }
 
-/// Images whose files are mounted.
+/// Access to the images that image mounts refer to.
 #[derive(Clone, Copy)]
 pub struct Images<'a> {
-    /// Where they are.
     pub store: &'a image::Store,
-    /// Who unpacks them.
     pub unpacker: &'a image::Unpacker,
 }
 
 impl Sources<'_> {
-    /// Whether they are for a run of the container; else somebody only looks at its files.
+    /// Returns whether the mounts are for running the container, as opposed to only accessing its files.
     pub(super) fn for_run(&self, record: &Record) -> bool {
         self.holder == record.id.to_string()
     }
 
-    /// What a volume is filled with while it is empty. A directory of the host has the host's owners: with a user namespace they
-    /// are not the container's, and it stays as it is.
+    /// Returns the root filesystem and path from which to populate `volume` if it is empty.
+    ///
+    /// Returns `None` for a host directory when the container has a user namespace, because that directory uses host
+    /// IDs rather than container IDs.
     pub(super) fn fill<'s>(&'s self, volume: &'s VolumeUse) -> Option<(&'s MergedRoot, &'s str)> {
         let is_hosts = self.map.is_some() && self.volumes.is_path(&volume.name);
         (!is_hosts).then_some((self.root, volume.target.as_str()))
     }
 
-    /// A user and group of the container as the host numbers them.
+    /// Maps a container UID and GID to host IDs.
     fn on_host(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
         let Some(map) = self.map else { return Ok((uid, gid)) };
         map.uid(uid).zip(map.gid(gid)).ok_or_else(|| Error::Spec {
@@ -93,17 +92,17 @@ impl Sources<'_> {
     }
 }
 
-/// Makes ready what the container mounts.
+/// Prepares all mounts of a container.
 ///
 /// # Errors
-/// Missing sources, unknown users, secrets that no manager has sent.
+/// Fails if a mount source is missing, a user is unknown, or no manager has sent a secret or config.
 pub fn ready(record: &Record, names: &Names, sources: &Sources<'_>) -> Result<Vec<MountPoint>> {
     let mut points = own_files(record, names, sources)?;
     points.extend(secrets(record, sources)?);
     points.extend(configs(record, sources)?);
     label(record, names, &points)?;
     points.splice(OWN_FILES..OWN_FILES, users_own(record, sources)?);
-    // A mount of the user's at the place of one of Orca's own files is the one that counts.
+    // A user's mount overrides a generated `/etc` file with the same target.
     let targets: Vec<_> = record.spec.mounts.iter().map(|mount| mount.target.clone()).collect();
     let mut index = 0;
     points.retain(|point| {
@@ -113,15 +112,15 @@ pub fn ready(record: &Record, names: &Names, sources: &Sources<'_>) -> Result<Ve
     Ok(points)
 }
 
-/// The mounts whose contents outlive a run: volumes and binds.
+/// Prepares only the mounts whose contents outlive a run: volumes and bind mounts.
 ///
 /// # Errors
-/// Missing sources.
+/// Fails if a mount source is missing.
 pub fn lasting(record: &Record, sources: &Sources<'_>) -> Result<Vec<MountPoint>> {
     Ok(users_own(record, sources)?.into_iter().filter(|point| point.kind == "bind").collect())
 }
 
-/// What the spec and the image declare.
+/// Prepares the mounts that the spec and the image declare.
 fn users_own(record: &Record, sources: &Sources<'_>) -> Result<Vec<MountPoint>> {
     let mounts = &record.spec.mounts;
     let mut points = Vec::new();
@@ -138,7 +137,8 @@ fn users_own(record: &Record, sources: &Sources<'_>) -> Result<Vec<MountPoint>> 
     Ok(points)
 }
 
-/// Gives a volume the label of what all containers may use, if SELinux confines this one. (Docker mounts volumes with `z`.)
+/// Gives a volume the SELinux label that all containers may access, if SELinux confines this container. This matches
+/// Docker, which mounts volumes with `z`.
 pub(super) fn share(record: &Record, source: &Path, sources: &Sources<'_>) -> Result<()> {
     match relabel::labels(record).filter(|_| sources.for_run(record)) {
         Some(labels) => relabel::set_once(source, &selinux::shared(&labels.mount)),
@@ -146,19 +146,19 @@ pub(super) fn share(record: &Record, source: &Path, sources: &Sources<'_>) -> Re
     }
 }
 
-/// Lets a container that SELinux confines read the files that are made for it.
+/// Labels the generated files, secrets and configs, so that a container confined by SELinux can read them.
 fn label(record: &Record, names: &Names, own: &[MountPoint]) -> Result<()> {
     let Some(labels) = relabel::labels(record) else { return Ok(()) };
     let shared = selinux::shared(&labels.mount);
     for (index, point) in own.iter().enumerate() {
-        // Those of a network that it shares are another container's as well.
+        // With a shared network, the `/etc` files also belong to another container.
         let is_shared = index < OWN_FILES && names.partner.is_some();
         relabel::set(&point.source, if is_shared { &shared } else { &labels.mount })?;
     }
     Ok(())
 }
 
-/// hosts, hostname, resolv.conf.
+/// The number of generated `/etc` files: `hosts`, `hostname` and `resolv.conf`.
 const OWN_FILES: usize = 3;
 
 pub(super) fn bind(target: &str, source: PathBuf, read_only: bool, propagation: Propagation) -> MountPoint {
@@ -187,7 +187,7 @@ fn own_files(record: &Record, names: &Names, sources: &Sources<'_>) -> Result<Ve
     let files = [("hosts", hosts), ("hostname", format!("{}\n", names.hostname)), ("resolv.conf", resolv)];
     let write = |(name, content): (&str, String)| {
         let path = dir.join(name);
-        // In place: a container that runs again may have it open.
+        // Write in place, because a restarting container may still have the file open.
         fs::write(&path, content).map_err(Error::io("write", &path))?;
         rustix::fs::chmod(&path, Mode::from_raw_mode(0o644)).map_err(Error::io("set the mode of", &path))?;
         let (uid, gid) = sources.on_host((0, 0))?;
@@ -197,15 +197,16 @@ fn own_files(record: &Record, names: &Names, sources: &Sources<'_>) -> Result<Ve
     files.into_iter().map(write).collect()
 }
 
-/// The host name of a container, from its files.
+/// Reads a container's hostname from the `hostname` file in `dir`.
 ///
 /// # Errors
-/// A file that can't be read.
+/// Fails if the file cannot be read.
 pub fn hostname(dir: &Path) -> Result<String> {
     Ok(read_own_file(&dir.join("hostname"))?.trim().to_owned())
 }
 
-/// A container can hold a lease on its files in `/etc`, which would block open(2) for 45 seconds (fcntl(2), "Leases").
+/// Returns open options with `O_NONBLOCK`. A container can hold a lease on its files in `/etc`, which would otherwise
+/// block open(2) for 45 seconds (fcntl(2), "Leases").
 fn without_waiting() -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
     options.custom_flags(libc::O_NONBLOCK);
@@ -230,10 +231,10 @@ fn read_own_file(path: &Path) -> Result<String> {
     read().map_err(Error::io("read", path))
 }
 
-/// Brings a running container's own files from the networks of one record to those of another.
+/// Updates a running container's `hosts` and `resolv.conf` from the networks in `before` to those in `after`.
 ///
 /// # Errors
-/// A file that can't be read or written.
+/// Fails if a file cannot be read or written.
 pub fn rename(dir: &Path, hostname: &str, before: &Record, after: &Record) -> Result<()> {
     let addresses = |record: &Record| -> Vec<IpAddr> {
         record.attachments.iter().flat_map(|attachment| attachment.addresses.clone()).collect()
@@ -254,11 +255,11 @@ pub fn rename(dir: &Path, hostname: &str, before: &Record, after: &Record) -> Re
     Ok(())
 }
 
-/// As the host numbers them.
+/// Resolves the owner of a secret or config file to a host UID and GID.
 fn owner(target: &FileTarget, sources: &Sources<'_>) -> Result<(u32, u32)> {
     let or_root = |text: &str| if text.is_empty() { "0".to_owned() } else { text.to_owned() };
     let spec = format!("{}:{}", or_root(&target.uid), or_root(&target.gid));
-    // Numbers need no database.
+    // Numeric IDs resolve without reading the container's user database.
     let user = match UserDatabase::default().resolve(&spec) {
         Ok(user) => user,
         Err(_) => user_database(sources.root)?.resolve(&spec)?,
@@ -266,10 +267,11 @@ fn owner(target: &FileTarget, sources: &Sources<'_>) -> Result<(u32, u32)> {
     sources.on_host((user.uid, user.gid))
 }
 
-/// Keeps what the secrets and configs of a new container hold, until it runs and their owners are known: only root reads it.
+/// Stores the secret and config payloads of a new container. They are readable only by root until the container starts
+/// and their owners are known.
 ///
 /// # Errors
-/// A file that can't be written.
+/// Fails if a file cannot be written.
 pub fn hand_over(paths: &Paths, record: &Record, contents: &Contents) -> Result<()> {
     let keep = |dir: &Path, index: usize, content: &[u8], target: &FileTarget| {
         let target = FileTarget { mode: 0o400, ..target.clone() };
@@ -286,7 +288,7 @@ pub fn hand_over(paths: &Paths, record: &Record, contents: &Contents) -> Result<
     Ok(())
 }
 
-/// What a container's secret of this number holds, if its manager has sent it.
+/// Returns the payload of the container's secret at `index`, if a manager has sent it.
 fn secret_content<'a>(record: &Record, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
     let id = record.spec.secrets.get(index)?.id?;
     contents.secrets.get(&id).map(model::SecretData::reveal)
@@ -297,7 +299,7 @@ fn config_content<'a>(record: &Record, index: usize, contents: &'a Assignments) 
     contents.configs.get(&id).map(Vec::as_slice)
 }
 
-/// A template filled in for the container.
+/// Renders a templated secret or config for the container.
 fn fill(kind: &'static str, name: &str, text: &[u8], record: &Record, sources: &Sources<'_>) -> Result<Vec<u8>> {
     let contents = sources.contents;
     let task = record.task.and_then(|task| contents.tasks.get(&task.task));
@@ -314,12 +316,13 @@ fn fill(kind: &'static str, name: &str, text: &[u8], record: &Record, sources: &
     )
 }
 
-/// The directory and name of a container's secret of this number, in memory.
+/// Returns the directory and file name for the container's secret at `index`. The directory is on a tmpfs.
 fn of_secret(paths: &Paths, record: &Record, index: usize) -> (PathBuf, String) {
     (paths.secrets().join(record.id.to_string()), index.to_string())
 }
 
-/// The same of a config. What is filled in may hold secrets, which are never on a disk.
+/// Returns the directory and file name for the container's config at `index`. Templated configs are stored on the
+/// tmpfs, because they may include secrets.
 fn of_config(paths: &Paths, record: &Record, index: usize) -> (PathBuf, String) {
     match record.spec.configs.get(index).is_some_and(|file| file.template) {
         true => (paths.secrets().join(record.id.to_string()), format!("config-{index}")),
@@ -327,7 +330,7 @@ fn of_config(paths: &Paths, record: &Record, index: usize) -> (PathBuf, String) 
     }
 }
 
-/// Whether an earlier run has left all secrets and configs of a container.
+/// Returns whether the files for all of a container's secrets and configs still exist from an earlier run.
 pub fn are_placed(paths: &Paths, record: &Record) -> bool {
     let exists = |(dir, name): (PathBuf, String)| dir.join(name).exists();
     (0..record.spec.secrets.len()).all(|index| exists(of_secret(paths, record, index)))
@@ -343,7 +346,7 @@ fn secrets(record: &Record, sources: &Sources<'_>) -> Result<Vec<MountPoint>> {
                 place(&dir, &name, &content, &file.file, owner(&file.file, sources)?)?
             }
             Some(content) => place(&dir, &name, content, &file.file, owner(&file.file, sources)?)?,
-            // What an earlier run was given is still in memory: no manager is needed.
+            // The file from an earlier run is still on the tmpfs, so no manager is needed.
             None if dir.join(&name).exists() => settle(&dir.join(&name), &file.file, owner(&file.file, sources)?)?,
             None => return Err(Error::NoContent { kind: "secret", name: file.secret.clone() }),
         };

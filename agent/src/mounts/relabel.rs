@@ -1,4 +1,5 @@
-//! SELinux labels of what is bound into containers (`:z`, `:Z`), as Docker gives them. (selinux(8), container_selinux(8))
+//! Applies SELinux labels to bind mount sources (`:z`, `:Z`) in the same way as Docker (selinux(8),
+//! container_selinux(8)).
 
 use std::ffi::OsStr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,17 +14,17 @@ use crate::bundle::selinux::{self, Labels};
 use crate::containers::Record;
 use crate::{Error, Result};
 
-/// Where an active SELinux shows itself, below /sys.
+/// The file below `/sys` that exists if SELinux is enabled.
 const SELINUX: &str = "fs/selinux/enforce";
-/// The attribute that holds a file's label.
+/// The extended attribute that holds a file's label.
 const ATTRIBUTE: &str = "security.selinux";
-/// Directories that the host itself lives in: with another label it would not any more.
+/// System directories that must not be relabeled, because that would break the host.
 const HOSTS_OWN: [&str; 14] =
     ["/", "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/proc", "/root", "/run", "/sys", "/usr", "/var"];
-/// How deep a tree may be.
+/// The maximum directory depth for relabeling.
 const DEPTH_MAX: usize = 1024;
 
-/// Whether SELinux is active on this node.
+/// Returns whether SELinux is enabled on this node.
 pub fn has_selinux() -> bool {
     is_active(Path::new("/sys"))
 }
@@ -32,13 +33,13 @@ fn is_active(sys: &Path) -> bool {
     sys.join(SELINUX).exists()
 }
 
-/// The labels of a container's processes and files; none if SELinux does not confine it.
+/// Returns the labels of a container's processes and files, or `None` if SELinux does not confine it.
 pub fn labels(record: &Record) -> Option<Labels> {
     let confined = has_selinux() && !record.spec.privileged;
     confined.then(|| selinux::labels(&record.spec.security.labels, record.id)).flatten()
 }
 
-/// The label that is asked for; a private one is of the container's own level.
+/// Returns the file label for `:z` or `:Z`. A private label uses the container's own level.
 fn label(relabel: Relabel, own: Option<&Labels>, container: ContainerId) -> String {
     match (relabel, own) {
         (Relabel::Shared, Some(own)) => selinux::shared(&own.mount),
@@ -48,10 +49,10 @@ fn label(relabel: Relabel, own: Option<&Labels>, container: ContainerId) -> Stri
     }
 }
 
-/// Gives everything at and below the source of a bind the label that is asked for.
+/// Recursively applies the requested label to a bind mount source.
 ///
 /// # Errors
-/// [`Error::Spec`] for a directory that is the host's own, [`Error::Io`].
+/// Returns [`Error::Spec`] for a system directory, or [`Error::Io`].
 pub fn relabel(path: &Path, relabel: Relabel, record: &Record) -> Result<()> {
     may_be_relabelled(path, relabel)?;
     set(path, &label(relabel, labels(record).as_ref(), record.id))
@@ -66,34 +67,37 @@ fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
     Ok(())
 }
 
-/// Lets a container that SELinux confines have the files of its layers mapped: when it changes the protection of such memory,
-/// the kernel asks for the label of the file in its layer, not for the one that the whole is mounted with.
+/// Labels a container's layers, so that it can map their files while confined by SELinux.
+///
+/// When a process changes the protection of mapped memory, the kernel checks the label of the file in its layer, not
+/// the label of the overlay mount.
 ///
 /// # Errors
-/// [`Error::Io`].
+/// Returns [`Error::Io`] if a label cannot be set.
 pub fn label_layers(labels: &Labels, lower: &[PathBuf], upper: &Path) -> Result<()> {
     let shared = selinux::shared(&labels.mount);
     lower.iter().try_for_each(|layer| set_once(layer, &shared))?;
     set_once(upper, &labels.mount)
 }
 
-/// As [`set`], unless `path` itself has the label: what is below was made by those who may use it.
+/// Labels `path` like [`set`], unless `path` itself already has the label. In that case, its contents were created by
+/// processes that may use that label.
 ///
 /// # Errors
-/// [`Error::Io`].
+/// Returns [`Error::Io`] if a label cannot be set.
 pub fn set_once(path: &Path, label: &str) -> Result<()> {
     let mut now = vec![0; label.len() + 1];
     match rustix::fs::lgetxattr(path, ATTRIBUTE, &mut now) {
-        // With or without a zero at its end.
+        // The stored label may or may not end in a NUL byte.
         Ok(length) if now[..length].strip_suffix(&[0]).unwrap_or(&now[..length]) == label.as_bytes() => Ok(()),
         _ => set(path, label),
     }
 }
 
-/// Gives everything at and below `path` a label. Symbolic links are labelled, not followed.
+/// Recursively applies `label` to `path`. Symlinks are labeled but not followed.
 ///
 /// # Errors
-/// [`Error::Io`].
+/// Returns [`Error::Io`] if a label cannot be set.
 pub fn set(path: &Path, label: &str) -> Result<()> {
     let real = std::fs::canonicalize(path).map_err(Error::io("find", path))?;
     let (parent, name) = match (real.parent(), real.file_name()) {
@@ -109,7 +113,8 @@ fn open(dir: impl std::os::fd::AsFd, name: &OsStr) -> rustix::io::Result<OwnedFd
     openat(dir, name, flags, Mode::empty())
 }
 
-/// One file, and before it if it is a directory all in it: one that has its label has them all.
+/// Labels one directory entry. A directory's contents are labeled first, so a labeled directory implies labeled
+/// contents.
 fn one(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) -> rustix::io::Result<()> {
     let stat = match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
         Err(Errno::NOENT) => return Ok(()),
@@ -118,10 +123,10 @@ fn one(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) 
     if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
         all_in(dir, name, attribute, label, depth)?;
     }
-    // By the directory that is open: what a container does to the path meanwhile leads nowhere else.
+    // Go through the open directory descriptor, so that a container cannot redirect the path in the meantime.
     let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
     match rustix::fs::lsetxattr(&path, attribute, label.as_bytes(), XattrFlags::empty()) {
-        // File systems without labels are labelled as a whole when they are mounted.
+        // Filesystems without label support get a single label when they are mounted.
         Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOENT) => Ok(()),
         Err(errno) => Err(errno),
     }
@@ -157,7 +162,7 @@ mod tests {
         let private = label(Relabel::Private, None, id(1));
         assert_eq!(private, format!("{shared}:c257,c258"));
         assert_ne!(private, label(Relabel::Private, None, id(2)));
-        // What the processes may use, whatever level they were given.
+        // File labels follow the container's custom level, so that its processes can access the files.
         let own = selinux::labels(&["level:s0:c1,c2".into(), "filetype:own_t".into()], id(1));
         assert_eq!(label(Relabel::Private, own.as_ref(), id(1)), "system_u:object_r:own_t:s0:c1,c2");
         assert_eq!(label(Relabel::Shared, own.as_ref(), id(1)), "system_u:object_r:own_t:s0");
@@ -166,7 +171,7 @@ mod tests {
     #[test]
     fn a_kernel_with_selinux_shows_it() {
         let sys = tempfile::tempdir().unwrap();
-        // The mount point is there wherever it is compiled in.
+        // The mount point exists whenever SELinux is compiled in, even if it is disabled.
         std::fs::create_dir_all(sys.path().join("fs/selinux")).unwrap();
         assert!(!is_active(sys.path()));
         std::fs::write(sys.path().join("fs/selinux/enforce"), "0").unwrap();
@@ -190,7 +195,7 @@ mod tests {
         std::fs::write(tree.join("deep/er/file"), "").unwrap();
         std::os::unix::fs::symlink(&outside, tree.join("link")).unwrap();
         let top = open(rustix::fs::CWD, dir.path().as_os_str()).unwrap();
-        // Any attribute will do that root may give to every kind of file.
+        // Use an attribute that root can set on every file type.
         one(&top, OsStr::new("tree"), "trusted.orca", "label", 0).unwrap();
         let has = |path: &Path| {
             let mut value = [0; 16];

@@ -1,4 +1,4 @@
-//! `/etc/hosts` and `/etc/resolv.conf` of a container. Pure.
+//! Generates a container's `/etc/hosts` and `/etc/resolv.conf`. Pure.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -12,11 +12,11 @@ const LOCAL: &str = "127.0.0.1\tlocalhost\n\
     ff02::1\tip6-allnodes\n\
     ff02::2\tip6-allrouters\n";
 
-/// The name server inside each networked container.
+/// The address of the embedded DNS server in containers that are connected to a network.
 const OWN_SERVER: &str = "127.0.0.11";
 
-/// `hosts`: the usual local names (or the host's own file), the user's entries, the container's own name.
-/// `gateway` is what `host-gateway` means.
+/// Generates `/etc/hosts`: the standard localhost entries (or `host_file`), the spec's extra hosts, and the container's
+/// own name. `host-gateway` resolves to `gateway`.
 pub fn hosts(spec: &ContainerSpec, hostname: &str, own: &[IpAddr], gateway: IpAddr, host_file: Option<&str>) -> String {
     let mut text = host_file.unwrap_or(LOCAL).to_owned();
     if !text.ends_with('\n') {
@@ -37,7 +37,7 @@ pub fn hosts(spec: &ContainerSpec, hostname: &str, own: &[IpAddr], gateway: IpAd
 }
 
 fn own_line(spec: &ContainerSpec, hostname: &str, address: IpAddr) -> String {
-    // The host name may have the domain in it.
+    // The hostname may already include the domain.
     let whole = spec.domainname.as_ref().map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
     match whole.split_once('.') {
         Some((short, _)) => format!("{address}\t{whole} {short}\n"),
@@ -45,7 +45,8 @@ fn own_line(spec: &ContainerSpec, hostname: &str, address: IpAddr) -> String {
     }
 }
 
-/// `hosts` of a container whose addresses change while it runs: lines of its name alone come and go, all others stay.
+/// Updates `/etc/hosts` after a running container's addresses have changed. Only the lines for the container's own name
+/// are added or removed.
 pub fn renamed(text: &str, spec: &ContainerSpec, hostname: &str, before: &[IpAddr], after: &[IpAddr]) -> String {
     let line = |address: &IpAddr| own_line(spec, hostname, *address);
     let gone: Vec<String> = before.iter().filter(|address| !after.contains(address)).map(line).collect();
@@ -57,7 +58,8 @@ pub fn renamed(text: &str, spec: &ContainerSpec, hostname: &str, before: &[IpAdd
     kept
 }
 
-/// `resolv.conf` of a container on networks: its own name server, and the spec's search domains and options over the host's.
+/// Generates `resolv.conf` for a container on a network. It uses the embedded DNS server, and the spec's search domains
+/// and options or else the host's.
 pub fn resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
     let search = if spec.dns_search.is_empty() { words(host_file, "search") } else { spec.dns_search.clone() };
     let mut options = if spec.dns_options.is_empty() { words(host_file, "options") } else { spec.dns_options.clone() };
@@ -67,7 +69,8 @@ pub fn resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
     lines(&[OWN_SERVER.into()], &search, &options)
 }
 
-/// `resolv.conf` of a container that shares the host's network or has none: the host's, with what the spec replaces.
+/// Generates `resolv.conf` for a container with host networking or no network. It is the host's file, overridden by the
+/// spec's DNS settings.
 pub fn host_resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
     if spec.dns.is_empty() && spec.dns_search.is_empty() && spec.dns_options.is_empty() {
         return host_file.to_owned();
@@ -80,7 +83,7 @@ pub fn host_resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
 
 fn lines(servers: &[String], search: &[String], options: &[String]) -> String {
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
-    // "." alone means: no search domains.
+    // A lone `.` means no search domains.
     let search: Vec<_> = search.iter().filter(|domain| *domain != ".").cloned().collect();
     for (keyword, words) in [("search", search.as_slice()), ("options", options)] {
         if !words.is_empty() {
@@ -90,7 +93,8 @@ fn lines(servers: &[String], search: &[String], options: &[String]) -> String {
     text
 }
 
-/// What follows a keyword: of all lines for `nameserver`, of the last for the others (resolv.conf(5)).
+/// Returns the values of a `resolv.conf` keyword. All `nameserver` lines count, but for other keywords only the last
+/// line does (resolv.conf(5)).
 fn words(text: &str, keyword: &str) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for line in text.lines() {

@@ -1,4 +1,5 @@
-//! The node's volumes: `DATA/volumes/NAME/_data`, made on first use, filled from the image when new.
+//! The node's volumes. Each is stored in `<DATA>/volumes/<NAME>/_data`, created on first use, and populated from the
+//! image while it is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,67 +19,64 @@ use crate::{Error, Result, random};
 
 const DATA: &str = "_data";
 const FILLING: &str = ".filling";
-/// Before the name of a volume that is being removed; no volume's name begins so.
+/// The directory name prefix for a volume that is being removed. No valid volume name starts with it.
 const GONE: &str = ".gone-";
 
-/// A volume as it is in the database.
+/// A volume as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeRecord {
-    /// Its name on the node.
     pub name: String,
-    /// How it was asked for.
+    /// The options that the volume was created with.
     pub spec: VolumeSpec,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// It goes with its container.
+    /// Whether the volume is anonymous, and can therefore be removed with its container.
     pub anonymous: bool,
-    /// The place that it was made for, whose next container takes it over.
+    /// The service slot that the volume was created for. The slot's next container reuses the volume.
     pub owner: Option<VolumeOwner>,
 }
 
-/// A place of a service's containers: each container there has its anonymous volume in turn.
+/// A service slot and mount target. Successive containers in the slot reuse the same anonymous volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeOwner {
-    /// Which service.
     pub service: ServiceId,
-    /// Which of its replicas.
+    /// The slot number of the replica.
     pub slot: u32,
-    /// Where it is mounted.
+    /// The mount path in the container.
     pub target: String,
-    /// The version of the service's spec whose container it was made for.
+    /// The version of the service spec for which the volume was created.
     pub spec_version: u64,
 }
 
 impl VolumeOwner {
-    /// Whether both mean the same place, whatever the spec.
+    /// Returns whether both refer to the same service, slot and target, ignoring the spec version.
     fn is_place_of(&self, other: &Self) -> bool {
         (self.service, self.slot) == (other.service, other.slot)
             && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
     }
 }
 
-/// The node's volumes. Calls that touch the disk block.
+/// The node's volumes. Methods that access the disk are blocking.
 #[derive(Debug)]
 pub struct Volumes {
     root: PathBuf,
     records: Mutex<BTreeMap<String, VolumeRecord>>,
-    /// Mounting and filling a volume is one caller's work at a time.
+    /// Per-volume locks, held while a volume is mounted and populated.
     filling: Locks<String, Mutex<()>>,
     held: HeldMounts,
 }
 
 impl Volumes {
-    /// The volumes of these records. What is mounted besides them goes into `mounts`.
+    /// Creates the volume store from persisted records. Image and subpath mount points are created in `mounts`.
     pub fn new(root: PathBuf, mounts: PathBuf, records: BTreeMap<String, VolumeRecord>) -> Self {
         Self { root, records: Mutex::new(records), filling: Locks::default(), held: HeldMounts::new(mounts) }
     }
 
-    /// What is mounted for containers, and for whom.
+    /// Returns the reference-counted mounts of volumes, images and subpaths.
     pub fn held(&self) -> &HeldMounts {
         &self.held
     }
 
-    /// Notes what a container that runs holds of these volumes.
+    /// Registers `holder`, a running container, as a user of those volumes in `names` that are mounted filesystems.
     pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, holder: &str) {
         for name in names {
             let driver = self.get(name).map(|record| Driver::of(name, &record.spec));
@@ -88,10 +86,10 @@ impl Volumes {
         }
     }
 
-    /// Unmounts what no container holds, after an earlier daemon's end.
+    /// Unmounts volumes that no container uses and finishes interrupted removals. Called after a daemon restart.
     pub fn settle(&self) {
         self.held.settle(&self.root);
-        // What an earlier daemon did not come to the end of removing.
+        // Finish the removals that the previous daemon did not complete.
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(GONE)
                 && let Err(error) = unmount_all(&entry.path()).and_then(|()| remove_tree(&entry.path()))
@@ -101,7 +99,7 @@ impl Volumes {
         }
     }
 
-    /// The directory of a volume that is no more than that; none if it is elsewhere or a file system of its own.
+    /// Returns the directory of a plain volume, or `None` if the volume is a host path or a separate filesystem.
     pub fn directory(&self, name: &str) -> Option<PathBuf> {
         let record = self.get(name)?;
         matches!(Driver::of(name, &record.spec), Ok(Driver::Directory)).then(|| self.mountpoint(name))
@@ -111,19 +109,19 @@ impl Volumes {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All volumes by name.
+    /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<VolumeRecord> {
         self.records().values().cloned().collect()
     }
 
-    /// Named ones whose files are in its directory, and on no other node.
+    /// Returns the named volumes without driver options, whose data exists only on this node.
     pub fn only_here(&self) -> BTreeSet<String> {
         let records = self.records();
         let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
         here.map(|volume| volume.name.clone()).collect()
     }
 
-    /// Whether it is a directory of the host by another name.
+    /// Returns whether the volume is a bind mount of a host directory.
     pub fn is_path(&self, name: &str) -> bool {
         match self.get(name).map(|record| Driver::of(name, &record.spec)) {
             Some(Ok(Driver::Path(_))) => true,
@@ -132,27 +130,28 @@ impl Volumes {
         }
     }
 
-    /// One volume.
+    /// Returns the volume with this name.
     pub fn get(&self, name: &str) -> Option<VolumeRecord> {
         self.records().get(name).cloned()
     }
 
-    /// The volumes that a container has.
+    /// Returns the volumes that a container mounts.
     pub fn of(&self, container: &Record) -> Vec<VolumeRecord> {
         let records = self.records();
         container.volumes.iter().filter_map(|volume| records.get(&volume.name).cloned()).collect()
     }
 
-    /// Where its files are.
+    /// Returns the volume's data directory.
     pub fn mountpoint(&self, name: &str) -> PathBuf {
         self.root.join(name).join(DATA)
     }
 
-    /// Records a volume; one of that name is returned as it is. Its directory is made by its first use, or by
-    /// [`source`](Self::source).
+    /// Registers a volume, or returns the existing volume with that name unchanged. Its directory is created on first
+    /// use, by [`source`](Self::source).
     ///
     /// # Errors
-    /// [`Error::Name`], [`Error::Volume`] for unsupported driver options, or if it must exist and doesn't.
+    /// Returns [`Error::Name`] for an invalid name. Returns [`Error::Volume`] for unsupported driver options, or if an
+    /// external volume does not exist.
     pub fn create(&self, name: Option<String>, spec: VolumeSpec, now: Timestamp) -> Result<VolumeRecord> {
         let anonymous = name.is_none();
         let name = match name {
@@ -164,10 +163,10 @@ impl Volumes {
         Ok(self.get(&wanted.name).unwrap_or(wanted))
     }
 
-    /// Records a volume like this one, unless there is one of its name; whether it did.
+    /// Registers `wanted` unless a volume with that name exists. Returns whether the volume is new.
     ///
     /// # Errors
-    /// As [`create`](Self::create).
+    /// See [`create`](Self::create).
     pub fn ensure(&self, wanted: VolumeRecord) -> Result<bool> {
         let (name, spec) = (&wanted.name, &wanted.spec);
         check_object_name("volume", name)?;
@@ -185,7 +184,8 @@ impl Volumes {
         Ok(true)
     }
 
-    /// The newest volume that a container in this place has left, made for this or a later version of its service's spec.
+    /// Returns the newest volume that earlier containers left for the given slot and target. Only volumes that were
+    /// created for spec version `since` or later and are not excluded count.
     pub fn left_for(&self, place: &VolumeOwner, since: u64, but: &BTreeSet<String>) -> Option<String> {
         let records = self.records();
         let is_its = |owner: &VolumeOwner| owner.is_place_of(place) && owner.spec_version >= since;
@@ -194,8 +194,10 @@ impl Volumes {
         left.max_by_key(|record| (record.created_at, &record.name)).map(|record| record.name.clone())
     }
 
-    /// The directory to mount, made where it is missing. While it is empty it is filled with what the image has at `path`,
-    /// if `fill` says so. A file system of its own is mounted for `holder`.
+    /// Returns the directory to mount for a volume, creating it if necessary.
+    ///
+    /// If `fill` is given and the volume is empty, it is populated from that path in the image. A volume that is a
+    /// separate filesystem is mounted on behalf of `holder`.
     pub fn source(&self, name: &str, fill: Option<(&MergedRoot, &str)>, holder: &str) -> Result<PathBuf> {
         let filling = self.filling.of(name.to_owned());
         let _alone = filling.lock().unwrap_or_else(PoisonError::into_inner);
@@ -204,7 +206,7 @@ impl Volumes {
         match Driver::of(name, &record.spec)? {
             Driver::Path(path) if path.exists() => {
                 if let Some((image, target)) = fill.filter(|_| path.is_dir() && is_empty(&path)) {
-                    // The copy follows no link to where it is to go.
+                    // Resolve symlinks first, because the copy does not follow a symlink at its destination.
                     let dir = fs::canonicalize(&path).map_err(Error::io("look for", &path))?;
                     fill_in_place(image, target, &dir)?;
                 }
@@ -226,7 +228,8 @@ impl Volumes {
         Ok(data)
     }
 
-    /// Copies beside the volume and moves what was copied: a crash leaves no half-filled volume.
+    /// Populates a volume from the image. Files are copied to a staging directory and then moved, so that a crash does
+    /// not leave a half-populated volume.
     fn fill(&self, name: &str, image: &MergedRoot, path: &str) -> Result<()> {
         let (data, filling) = (self.mountpoint(name), self.root.join(name).join(FILLING));
         remove_tree(&filling)?;
@@ -234,12 +237,12 @@ impl Volumes {
         let is_mounted =
             matches!(self.get(name).map(|record| Driver::of(name, &record.spec)), Some(Ok(Driver::Mounted(_))));
         if is_mounted {
-            // Beside it is another file system.
+            // The staging directory is on another filesystem, so copy directly.
             remove_tree(&filling)?;
             return fill_in_place(image, path, &data);
         }
         let copied = match image.copy_tree(path, &filling) {
-            // A file in the image where the volume is mounted: nothing to fill it with.
+            // The image has a file instead of a directory at the mount target, so there is nothing to copy.
             Err(image::Error::Rootfs { .. }) => false,
             done => done?,
         };
@@ -249,7 +252,7 @@ impl Volumes {
         if !data.exists() {
             return fs::rename(&filling, &data).map_err(Error::io("move into place", &data));
         }
-        // It exists, empty, and may be mounted: it must stay the same directory.
+        // The empty data directory may already be mounted, so move the entries into it instead of replacing it.
         for entry in fs::read_dir(&filling).map_err(Error::io("read", &filling))? {
             let entry = entry.map_err(Error::io("read", &filling))?;
             let target = data.join(entry.file_name());
@@ -265,17 +268,19 @@ impl Volumes {
         remove_tree(&filling)
     }
 
-    /// Forgets volumes that were recorded for a container that is not to be after all; nothing of them is on disk yet.
+    /// Unregisters volumes that were created for a container whose creation failed. They have nothing on disk yet.
     pub fn forget<'a>(&self, names: impl Iterator<Item = &'a str>) {
         let mut records = self.records();
         names.for_each(|name| drop(records.remove(name)));
     }
 
-    /// Takes a volume and its directory away from its name, for [`discard`](Self::discard): the next one of that name is another. Who
-    /// uses it must have been asked before, while nobody could begin to.
+    /// Detaches a volume and its directory from its name, so that the name can be reused immediately. Pass the result
+    /// to [`discard`](Self::discard).
+    ///
+    /// The caller must check that the volume is unused, under a lock that prevents new users.
     ///
     /// # Errors
-    /// [`Error::NoSuchVolume`], [`Error::Io`].
+    /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
     pub fn take(&self, name: &str) -> Result<Taken> {
         let mut records = self.records();
         if !records.contains_key(name) {
@@ -293,14 +298,14 @@ impl Volumes {
         Ok(Taken { record, gone })
     }
 
-    /// Removes the files of a volume that was taken away. If they cannot be removed it has its name back, unless another one has
-    /// that by now.
+    /// Deletes the files of a detached volume. If that fails, the volume is restored under its name, unless the name
+    /// has been reused.
     ///
     /// # Errors
-    /// [`Error::Io`].
+    /// Returns [`Error::Io`] if the files cannot be deleted.
     pub async fn discard(&self, taken: Taken) -> Result<()> {
         let gone = taken.gone.clone();
-        // What is mounted there is somebody else's, and must not be removed with it.
+        // Unmount first, so that the contents of mounted filesystems are not deleted.
         let removed = tokio::task::spawn_blocking(move || unmount_all(&gone).and_then(|()| remove_tree(&gone)));
         let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
         if removed.is_err() {
@@ -314,14 +319,14 @@ impl Volumes {
     }
 }
 
-/// A volume without its name, on its way out.
+/// A volume that has been detached from its name and is waiting to be deleted.
 #[derive(Debug)]
 pub struct Taken {
     record: VolumeRecord,
     gone: PathBuf,
 }
 
-/// A name for a volume that its user has not named: 64 hex digits, as Docker's.
+/// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
 pub fn anonymous_name() -> Result<String> {
     Ok(random::bits256()?.iter().map(|byte| format!("{byte:02x}")).collect())
 }
@@ -330,10 +335,11 @@ fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
 }
 
-/// Copies what the image has at `path` into an empty directory. What is cut off here stays half-filled, as in Docker.
+/// Copies the image's files at `path` directly into the empty directory `dir`. As in Docker, an interruption leaves the
+/// directory half-populated.
 fn fill_in_place(image: &MergedRoot, path: &str, dir: &Path) -> Result<()> {
     match image.copy_tree(path, dir) {
-        // A file in the image where the volume is mounted: nothing to fill it with.
+        // The image has a file instead of a directory at the mount target, so there is nothing to copy.
         Err(image::Error::Rootfs { .. }) => Ok(()),
         done => Ok(done.map(drop)?),
     }
@@ -360,7 +366,7 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
     let (kind, data) = (Some(kind.as_str()), Some(data.as_str()).filter(|data| !data.is_empty()));
     let failed = |errno: nix::Error| Error::io("mount the volume's file system on", point)(errno);
     mount(Some(device.as_str()), point, kind, *flags, data).map_err(failed)?;
-    // A bind takes its options only when it is mounted again (mount(2)).
+    // The options of a bind mount take effect only on a remount (mount(2)).
     if flags.contains(MsFlags::MS_BIND) {
         let again = *flags | MsFlags::MS_REMOUNT;
         mount(None::<&str>, point, None::<&str>, again - MsFlags::MS_REC, None::<&str>).map_err(|errno| {
@@ -391,7 +397,7 @@ mod tests {
         fs::write(source.join("file"), "changed").unwrap();
         volumes.source("data", Some((&image, "/srv")), "test").unwrap();
         assert_eq!(fs::read_to_string(source.join("file")).unwrap(), "changed");
-        // Made empty before: filled at its first use, in place.
+        // An existing empty volume is populated in place on first use.
         volumes.create(Some("early".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
         let early = volumes.source("early", None, "test").unwrap();
         let inode = rustix::fs::stat(&early).unwrap().st_ino;
@@ -399,7 +405,7 @@ mod tests {
         assert!(early.join("sub").is_dir());
         let stat = rustix::fs::stat(&early).unwrap();
         assert_eq!((stat.st_ino, stat.st_gid), (inode, 34));
-        // So is a directory of the host by another name, which stays as it is once it has something.
+        // A volume that binds a host directory is also populated, but only while it is empty.
         let host = dir.path().join("host");
         fs::create_dir(&host).unwrap();
         let driver_opts = [("o", "bind"), ("device", host.to_str().unwrap())];
@@ -414,7 +420,7 @@ mod tests {
         assert!(!host.join("sub").exists());
     }
 
-    /// A file system whose server never answers, mounted for a test (fuse(4)). It ends with the descriptor.
+    /// A FUSE filesystem whose server never responds (fuse(4)). Closing the descriptor aborts it.
     struct Silent {
         server: Option<fs::File>,
         point: PathBuf,
@@ -468,7 +474,7 @@ mod tests {
             let sources = ["plain", "memory"].map(|name| free.source(name, None, "other").is_ok());
             free.settle();
             free.held().release("other");
-            // Who was using it and has ended; that it is unmounted asks no server.
+            // Release a holder that has exited. Unmounting does not contact the server.
             free.held().release("one");
             done.send(sources)
         });
@@ -526,7 +532,7 @@ mod tests {
         volumes.discard(second).await.unwrap();
         assert_eq!(fs::read(file).unwrap(), [3]);
         assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
-        // What cannot be removed keeps its name, unless another has it.
+        // A volume that cannot be deleted is restored under its name, unless the name has been reused.
         let stuck = volumes.take("data").unwrap();
         fs::remove_dir_all(&stuck.gone).unwrap();
         fs::write(&stuck.gone, "").unwrap();

@@ -1,4 +1,4 @@
-//! The loop that brings kernel and netd to the plan.
+//! The loop that applies the network plan to the kernel and netd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -20,37 +20,38 @@ use super::{Networks, OwnedInputs, plan};
 use crate::executor::blocking;
 use crate::{Error, Result};
 
-/// How often kernel and netd are compared with the plan though nothing seems to have changed.
+/// Interval between full drift checks of the kernel and netd when nothing appears to have changed.
 const AUDIT: Duration = Duration::from_secs(30);
-/// How often it is looked whether others may have changed something: two questions to the kernel.
+/// Interval between cheap polls for changes by other programs. Each poll costs two kernel queries.
 const GLANCE: Duration = Duration::from_secs(2);
-/// What the host's administrator is to put right is told again after this.
+/// Interval at which a warning that needs the administrator's attention is repeated.
 const AGAIN: Duration = Duration::from_secs(3600);
-/// An audit is followed by so many times its own length without one, however much others change.
+/// After a drift check, polling pauses for this multiple of the check's duration, however often other programs change
+/// the network.
 const REST: u32 = 100;
 
-/// A plan of which all is in force.
+/// A fully applied plan, used as the starting point for incremental updates.
 struct Basis {
-    /// What it was made from.
+    /// The inputs from which the plan was computed.
     from: OwnedInputs,
     networks: Vec<NetworkPlan>,
 }
 
-/// How the last application went.
+/// The result of the latest apply pass.
 #[derive(Debug, Clone, Default)]
 pub struct Applied {
-    /// The last request that it covers.
+    /// Sequence number of the latest request that this pass covers.
     request: u64,
-    /// Why nothing could be done.
+    /// The error, if the entire pass failed.
     whole: Option<String>,
-    /// What failed, for each container that it concerns.
+    /// Error messages for individual containers.
     containers: BTreeMap<ContainerId, String>,
-    /// Ports that somebody else on the host has.
+    /// Ports that could not be reserved because another process on the host uses them.
     ports: Vec<(Reservation, String)>,
 }
 
 impl Applied {
-    /// What it means for a container with these published ports.
+    /// Returns the error, if any, that affects the container `id` or its published `ports`.
     pub fn verdict(&self, id: ContainerId, ports: &[PortSpec]) -> Result<()> {
         if let Some(reason) = &self.whole {
             return Err(Error::Port(format!("the node's network could not be set up: {reason}")));
@@ -69,49 +70,49 @@ impl Applied {
 }
 
 impl Networks {
-    /// Asks for one more application.
+    /// Requests another apply pass and returns the request's sequence number.
     pub(super) fn want(&self) -> u64 {
         self.wanted.send_modify(|request| *request += 1);
         *self.wanted.borrow()
     }
 
-    /// Applies what is wanted now; returns when it is in force.
+    /// Requests an apply pass and waits for its result.
     pub(super) async fn apply_now(&self) -> Applied {
         let mut applied = self.applied.subscribe();
         let request = self.want();
         match applied.wait_for(|applied| applied.request >= request).await {
             Ok(applied) => applied.clone(),
-            // The loop has ended with the agent.
+            // The apply loop exited because the agent is shutting down.
             Err(_) => Applied { whole: Some("the daemon is shutting down".into()), ..Applied::default() },
         }
     }
 
-    /// The last application that was asked for.
+    /// Returns the sequence number of the latest apply request.
     pub fn requested(&self) -> u64 {
         *self.wanted.borrow()
     }
 
-    /// Waits until kernel and netd have what this application or a later one brings.
+    /// Waits until `request` or a later request has been applied to the kernel and netd.
     ///
     /// # Errors
-    /// [`Error::Session`] when the agent ends.
+    /// Returns [`Error::Session`] if the agent shuts down first.
     pub async fn in_force(&self, request: u64) -> Result<()> {
         let mut applied = self.applied.subscribe();
         let done = applied.wait_for(|applied| applied.request >= request && applied.whole.is_none()).await;
         done.map(|_| ()).map_err(|_| Error::Session("the agent is shutting down".into()))
     }
 
-    /// Waits until what is wanted now has been tried, well or not, or for so long.
+    /// Waits until the latest request has been attempted, successfully or not, or until `timeout` elapses.
     pub async fn tried(&self, patience: Duration) {
         let mut applied = self.applied.subscribe();
         let request = self.requested();
         let _ = tokio::time::timeout(patience, applied.wait_for(|applied| applied.request >= request)).await;
     }
 
-    /// Runs until the agent ends.
+    /// Runs the apply loop until the agent shuts down.
     pub async fn run(self: Arc<Self>) {
         let mut wanted = self.wanted.subscribe();
-        // What was wanted before this loop began counts, too.
+        // Also handle requests made before this loop started.
         wanted.mark_changed();
         let (mut audited, mut glance, mut failed) = (Instant::now(), Instant::now() + GLANCE, false);
         let (mut told, mut basis) = (None, None);
@@ -131,7 +132,7 @@ impl Networks {
                     true
                 }
             };
-            // Before anything was wanted there may be a plan of an earlier daemon in force.
+            // Until the first request, leave the previous daemon's plan in place.
             let request = *wanted.borrow_and_update();
             let ready = self.settled.load(Ordering::Acquire) && !self.down.load(Ordering::Acquire);
             if request == 0 || !ready {
@@ -151,7 +152,7 @@ impl Networks {
         }
     }
 
-    /// Tells when the kernel has no room for more connections.
+    /// Warns when the conntrack table is nearly full.
     fn watch_connections(&self, told: &mut Option<Instant>) {
         let full = net::nft::connections().and_then(|(used, most)| of_connections(used, most));
         if let Some(finding) = full.filter(|_| told.is_none_or(|at| at.elapsed() >= AGAIN)) {
@@ -179,7 +180,7 @@ impl Networks {
             from.left_out = Arc::new(networks.obstacles(&networks.inputs_of(&from)));
             let inputs = &networks.inputs_of(&from);
             let mut node_plan = plan::plan(inputs);
-            // One address or port that two claim must not keep everybody else from the network.
+            // A conflict over one address or port must not prevent the rest of the plan from being applied.
             let (mut containers, denied) = denied(inputs, &node_plan.sift());
             containers.extend(stranded(inputs));
             Ok((Arc::new(node_plan), plan::names(inputs), containers, denied, from))
@@ -189,7 +190,7 @@ impl Networks {
             Err(error) => return Applied { request, whole: Some(error.to_string()), ..Applied::default() },
         };
         self.state().left_out = from.left_out.clone();
-        // What is missing is tried again with every change.
+        // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
         let mut is_complete = from.left_out.is_empty() && denied.is_empty();
         self.note_denied(denied);
         let mut applied = Applied { request, containers, ..Applied::default() };
@@ -217,8 +218,8 @@ impl Networks {
         applied
     }
 
-    /// Brings in the containers that have come, if that is all there is to do. Whatever goes wrong is left to an application of the
-    /// whole, which mends it or tells whom it concerns.
+    /// Adds new containers incrementally, if nothing else has changed. Returns `None` on any failure so that a full
+    /// pass runs, which either repairs the problem or reports it for the affected containers.
     async fn join(&self, before: Basis) -> Option<(Basis, net::netd::Report)> {
         let from = self.owned_inputs();
         let (part, names) = joining(&self.inputs_of(&before.from), &before.networks, &self.inputs_of(&from))?;
@@ -252,7 +253,8 @@ impl Networks {
         self.passage.lock().unwrap_or_else(PoisonError::into_inner).closed.clone()
     }
 
-    /// Returns the warnings for a user who creates a container, including those about published ports if `publishes` is set.
+    /// Returns the warnings for a user who creates a container, including those about published ports if `publishes` is
+    /// set.
     ///
     /// The host's firewall is first examined when the network is first applied, so this waits for that.
     pub async fn creation_warnings(&self, publishes: bool) -> Vec<String> {
@@ -262,12 +264,13 @@ impl Networks {
         self.warnings().into_iter().chain(self.port_warning().filter(|_| publishes)).collect()
     }
 
-    /// What keeps containers from the outside though nothing of Orca's does, for who makes one.
+    /// Returns warnings about conditions that limit container connectivity, shown when a container is created.
     fn warnings(&self) -> Vec<String> {
         self.refusals().into_iter().chain(self.shortcomings()).collect()
     }
 
-    /// What others refuse of it.
+    /// Returns warnings about blocked traffic: host firewall chains that drop forwarded packets, and a mesh that is
+    /// down.
     pub(super) fn refusals(&self) -> Vec<String> {
         let warning = |chain: &String| super::obstacles::refusal(chain, &self.key.device_prefix());
         let failure = self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -275,7 +278,7 @@ impl Networks {
         self.closed_chains().iter().map(warning).chain(failure).collect()
     }
 
-    /// What keeps clients from published ports until the host's administrator lets them in, for who publishes one.
+    /// Returns a warning if the host firewall blocks published ports until the administrator allows them.
     pub(super) fn port_warning(&self) -> Option<String> {
         let passage = self.passage.lock().unwrap_or_else(PoisonError::into_inner);
         let chains = passage.guarded.iter().cloned().collect::<Vec<_>>().join(", ");
@@ -289,7 +292,7 @@ impl Networks {
 
     async fn tell_netd(&self, tables: Tables, applied: &mut Applied) {
         let report = match self.set_tables(&tables).await {
-            // It may have been replaced since the last time.
+            // Retry once, because netd may have been replaced since the last call.
             Err(_) => self.set_tables(&tables).await,
             done => done,
         };
@@ -335,7 +338,8 @@ impl Networks {
         Ok(report)
     }
 
-    /// Asks for an application when netd ends, for whatever reason: names and ports wait for its successor.
+    /// Requests an apply pass when netd exits for any reason. DNS and published ports are unavailable until that pass
+    /// starts a new netd.
     fn watch_netd(&self) {
         let (wanted, run_dir) = (self.wanted.clone(), self.paths.run().to_path_buf());
         tokio::spawn(async move {
@@ -346,14 +350,14 @@ impl Networks {
         });
     }
 
-    /// Takes down everything of this node in the kernel, and netd with it.
+    /// Removes all of this node's network state from the kernel and shuts down netd.
     ///
     /// # Errors
-    /// The first thing that could not be removed.
+    /// Returns the error for the first item that could not be removed.
     pub async fn teardown(&self) -> Result<()> {
         self.down.store(true, Ordering::Release);
         self.state().active.clear();
-        // Waits for an application that is under way; none follows.
+        // Wait for any apply pass in progress. No further pass will run.
         let _applying = self.applying.lock().await;
         let mut slot = self.netd.lock().await;
         *slot = None;
@@ -370,13 +374,13 @@ impl Networks {
     }
 }
 
-/// Whether a glance is to become an audit. What has failed is tried again at once: until it is done, clients are led as before, also to
-/// where nobody is any more.
+/// Returns whether a poll should trigger a full drift check. A failed pass is retried on the next poll, because until
+/// it succeeds clients are still routed by the old rules, possibly to backends that no longer exist.
 fn is_due(failed: bool, since: Duration, may_have_drifted: impl FnOnce() -> bool) -> bool {
     failed || since >= AUDIT || may_have_drifted()
 }
 
-/// Assigns a failed item to the container that it names.
+/// Records a failure against the container whose ID appears in `item`, or logs it if there is none.
 fn note(applied: &mut Applied, plan: &NodePlan, item: &str, error: &str) {
     for attachment in &plan.attachments {
         if item.contains(&attachment.container.short()) {

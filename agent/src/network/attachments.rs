@@ -1,4 +1,4 @@
-//! Addresses of containers.
+//! IP address selection for a container's network attachments.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,19 +13,22 @@ use super::served::Served;
 use crate::containers::Record;
 use crate::{Error, Result, addresses};
 
-/// Addresses of other containers, each with its network. In no order: a container that keeps its address needs none.
+/// The addresses held by other containers, each with its network. The lists are unsorted, because a container that
+/// keeps its address does not need them sorted.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// Those that nobody else can have.
+    /// Addresses in use, which cannot be assigned to another container.
     pub used: Vec<(NetworkId, IpAddr)>,
-    /// Those of containers that rest: others have them when they ask for them, or none else is left.
+    /// Addresses of stopped containers. They are reassigned only if requested explicitly or if no other address is
+    /// free.
     pub kept: Vec<(NetworkId, IpAddr)>,
-    /// The container that asks has its own now, and does not just keep them in mind.
+    /// Whether the requesting container is currently using its addresses, as opposed to only remembering them from an
+    /// earlier run.
     pub has_own: bool,
 }
 
 impl Networks {
-    /// Standalone containers that run on the managers' networks, for other nodes to find.
+    /// Returns the standalone containers running on swarm networks, so that other nodes can discover them.
     pub fn attached(&self) -> Vec<Attached> {
         let state = self.state();
         let on = |(id, active): (&ContainerId, &Arc<Active>)| {
@@ -40,9 +43,10 @@ impl Networks {
         state.active.iter().filter(|(_, active)| active.ready && active.task.is_none()).flat_map(on).collect()
     }
 
-    /// Addresses for a container; `held` are the other containers'. What it has already it keeps if it can.
+    /// Allocates addresses for a container, keeping its existing ones where possible. `held` lists the addresses of
+    /// other containers.
     pub fn addresses(&self, record: &Record, held: &Held) -> Result<Vec<Attachment>> {
-        // A one-off container belongs to its project though it is no task.
+        // A one-off container is not a task, but it may still join its project's networks.
         let networks = self.resolve(&record.network, record.task.is_none() && !record.is_one_off())?;
         networks.iter().map(|(spec, network)| self.address(record, spec, network, held)).collect()
     }
@@ -64,7 +68,7 @@ impl Networks {
         used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
         let kept = kept.map(|attachment| attachment.addresses.as_slice()).unwrap_or_default();
-        // A claim to what the container has already is answered with no.
+        // Ignore claims on an address that this container is already using: this node rejects those claims.
         let claims =
             || of_others(&assigned, node, network.id).filter(|it| !(held.has_own && kept.contains(&it.address)));
         used.extend(claims().map(|claim| claim.address));
@@ -83,7 +87,8 @@ impl Networks {
             match (network.side(family), fixed) {
                 (Some((subnet, blocks)), fixed) => {
                     let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
-                    // Every node has the same `bridge` subnet, and a published port balances between distinct addresses only.
+                    // Every node has the same `bridge` subnet, and a published port can only balance across distinct
+                    // addresses, so derive the address from the task ID.
                     let task = record.task.filter(|_| network.id == self.bridge.id);
                     let kept = kept.or_else(|| subnet.nth(task?.task.bits() % subnet.size()));
                     let mut used = used.clone();
@@ -104,14 +109,14 @@ impl Networks {
     }
 }
 
-/// Why an address that was chosen cannot be had as long as a container of another node has it, if one has.
+/// Returns an error message if a container on another node already uses the static `address`.
 pub fn held_elsewhere(assigned: &Assignments, node: NodeId, network: &Served, address: IpAddr) -> Option<String> {
     let has_it = |on: NetworkId, addresses: &[IpAddr]| on == network.id && addresses.contains(&address);
     let tasks = assigned.endpoints.values().flat_map(|service| &service.backends).filter(|task| task.node != node);
     let mut tasks = tasks.filter(|task| task.attachments.iter().any(|on| has_it(on.network, &on.addresses)));
     let mut others = assigned.neighbours.values().flatten().filter(|on| has_it(on.network, &on.addresses));
     let holder = tasks.next().map(|task| &task.name).or_else(|| others.next()?.names.first());
-    // Where each node has a link of its own, so has it each address.
+    // Only routed networks span nodes. On other networks each node has an independent address space.
     let holder = holder.filter(|_| network.link.link == Link::Routed)?;
     Some(taken(holder, address))
 }
@@ -120,8 +125,8 @@ fn taken(holder: &str, address: IpAddr) -> String {
     format!("container {holder} of another node has address {address}: choose another one, or make that container anew")
 }
 
-/// An address of a subnet: the fixed one, else the one that was kept if it may stay, else a free one. Of those that others have, containers
-/// that rest must give theirs away.
+/// Chooses an address in `subnet`: `fixed` if given, else `kept` (the previous address) if it is still available, else
+/// a free one. Addresses of stopped containers are used as a last resort.
 fn choose(
     subnet: IpSubnet,
     blocks: &[IpSubnet],
@@ -133,7 +138,8 @@ fn choose(
     let beside =
         |others: &[IpAddr], wanted| addresses::choose(&[subnet], blocks, &others.iter().copied().collect(), wanted);
     let chosen = wanted.map(|address| beside(used.contains(&address).then_some(address).as_slice(), wanted));
-    // The subnet may have changed under a container that has no fixed address.
+    // If the previous address is no longer valid, for example because the subnet changed, fall back to a free one. A
+    // static address has no fallback.
     if let Some(chosen) = chosen.filter(|chosen| chosen.is_ok() || fixed.is_some()) {
         return chosen;
     }

@@ -1,4 +1,5 @@
-//! What a node says of addresses that users choose outside of a node's own parts of a network (ADR 40). Pure.
+//! This node's handling of claims on static addresses that lie outside the claiming node's address blocks (ADR 40).
+//! Pure.
 
 use std::net::IpAddr;
 
@@ -10,20 +11,22 @@ fn within(parts: &[IpSubnet], address: IpAddr) -> bool {
     parts.iter().any(|part| part.contains(address))
 }
 
-/// Whether an address of a network is not this node's to give.
+/// Returns whether `address` must be claimed because it is in a swarm network but outside this node's address blocks.
 pub fn needs_claim(assigned: &Assignments, network: &Served, address: IpAddr) -> bool {
     let is_shared = assigned.data_path_port.is_some() && assigned.networks.contains_key(&network.id);
     let is_beyond = within(&network.subnets, address) && !within(&network.blocks, address);
     is_shared && network.link.link == Link::Routed && is_beyond
 }
 
-/// What managers say of this very claim. An earlier one of the same address may have been given back since it was granted.
+/// Returns the managers' decision on exactly this claim. The ticket must match, because an earlier claim on the same
+/// address may have been granted and then released.
 pub fn verdict<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ClaimVerdict> {
     let is_it = |told: &&AddressClaim| (told.node, told.address, told.ticket) == (own.node, own.address, own.ticket);
     Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_it)?.verdict)
 }
 
-/// Answers to other nodes that want addresses of this one's parts; `holder` names the container that has one here.
+/// Returns this node's responses to other nodes' open claims on addresses in its blocks. `holder` returns the name of
+/// the local container that uses an address.
 pub fn answers(
     assigned: &Assignments,
     node: NodeId,
@@ -46,7 +49,8 @@ pub fn answers(
     answers
 }
 
-/// Claims of other nodes on a network, whose addresses this one gives to nobody: it may have answered that they are free.
+/// Returns other nodes' active claims on `network`. This node must not allocate those addresses, because it may already
+/// have granted the claims.
 pub fn of_others(assigned: &Assignments, node: NodeId, network: NetworkId) -> impl Iterator<Item = &AddressClaim> {
     let all = assigned.networks.get(&network).into_iter().flat_map(|network| &network.claims);
     all.filter(move |claim| claim.node != node && claim.stands())

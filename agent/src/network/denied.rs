@@ -1,4 +1,5 @@
-//! What of the managers' and the users' wishes cannot be on this node beside the rest, which goes on without it. Pure.
+//! Explains which networks, attachments, VIPs and ports were dropped from this node's plan because of conflicts. The
+//! rest of the plan is still applied. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +8,11 @@ use net::plan::{Fault, Item};
 
 use super::plan::{Active, Inputs, holder, own_ports};
 
-/// Whom it concerns that something is left out, and why it is.
+/// The containers affected by a dropped item, and the reason it was dropped.
 type Denial = (Vec<ContainerId>, String);
 
-/// What the node's plan is without: for each container that cannot be as it is to be, and all of it in words.
+/// Describes everything dropped from the node's plan. Returns an error message for each affected container, and the
+/// list of all messages.
 pub fn denied(inputs: &Inputs<'_>, faults: &[Fault]) -> (BTreeMap<ContainerId, String>, Vec<String>) {
     let all: Vec<Denial> = faults.iter().map(|fault| of_fault(inputs, fault)).chain(unpublished(inputs)).collect();
     let each = all.iter().flat_map(|(containers, reason)| containers.iter().map(move |id| (*id, reason.clone())));
@@ -51,7 +53,7 @@ fn of_fault(inputs: &Inputs<'_>, Fault { item, error }: &Fault) -> Denial {
     }
 }
 
-/// Services whose ports standalone containers have here.
+/// Reports services that cannot publish a port on this node because a standalone container uses it.
 fn unpublished(inputs: &Inputs<'_>) -> Vec<Denial> {
     let own = own_ports(inputs);
     let denial = |service: &ServiceEndpoint| {

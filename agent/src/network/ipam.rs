@@ -1,4 +1,4 @@
-//! What a network of the node's own is to be: subnets chosen or checked, options read. Pure.
+//! IP address management for local-scope networks: chooses or validates subnets, ranges and gateways. Pure.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,38 +6,36 @@ use std::net::{IpAddr, Ipv4Addr};
 use model::{AddressRange, IpSubnet};
 use net::plan::Family;
 
-/// Where subnets are chosen from when none is asked for: outside of the managers' pool and of Docker's.
+/// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool nor Docker's.
 const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
-/// How large a chosen IPv4 subnet is: a thousand containers.
+/// Prefix length of an automatically chosen IPv4 subnet, enough for about 1,000 containers.
 const CHOSEN_PREFIX: u8 = 22;
-/// How large a chosen IPv6 subnet is: as every link's (RFC 4291, section 2.5.1).
+/// Prefix length of an automatically chosen IPv6 subnet, the standard size for a link (RFC 4291, section 2.5.1).
 const CHOSEN_PREFIX6: u8 = 64;
 
-/// What is asked for.
+/// The addressing options requested for a new network.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
-    /// Subnets; none: chosen.
+    /// The requested subnets. If empty, subnets are chosen automatically.
     pub subnets: Vec<IpSubnet>,
-    /// Parts of them that addresses are given out from.
+    /// The ranges within the subnets from which container addresses are allocated.
     pub ranges: Vec<IpSubnet>,
-    /// The node's addresses.
+    /// The gateway addresses, which the node itself uses.
     pub gateways: Vec<IpAddr>,
-    /// Addresses that belong to something else.
+    /// Addresses reserved for other hosts, by name.
     pub auxiliary: BTreeMap<String, IpAddr>,
 }
 
-/// What a subnet must not overlap.
+/// An existing subnet that a new subnet must not overlap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
-    /// In words: `network front`, `the route of device eth0`.
+    /// The subnet's owner as shown in error messages, such as `network front` or `the route on interface eth0`.
     pub by: String,
-    /// Its addresses.
     pub subnet: IpSubnet,
 }
 
-/// Why there is no such network.
+/// The reason a network's addressing options are invalid or cannot be satisfied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // the messages say it
 pub enum Refusal {
     #[error("its subnet {subnet} overlaps {other} of {by}; choose another with --subnet")]
     Overlap { subnet: IpSubnet, other: IpSubnet, by: String },
@@ -61,10 +59,8 @@ pub enum Refusal {
     LinkLocal(IpSubnet),
 }
 
-/// The pools of a network of these families as it is asked for, free of what is taken. IPv6 subnets are chosen from `ula`.
-///
-/// # Errors
-/// [`Refusal`].
+/// Builds a network's address pools, one per family, from the requested options. The subnets do not overlap `taken`.
+/// IPv6 subnets are chosen from `ula`.
 pub fn pools(
     families: &[Family],
     wanted: &Wanted,
@@ -110,8 +106,9 @@ pub fn pools(
     }
 }
 
-/// The subnet of the network that every node has: the one that a container has an address of, else the usual one, or where
-/// something else has that another of its size in 172.16.0.0/12.
+/// Chooses the subnet of the default `bridge` network. If a container already has the address `held`, returns the
+/// subnet that contains it. Otherwise returns `default`, or a free subnet of the same size in 172.16.0.0/12 if
+/// `default` overlaps `taken`.
 pub fn of_bridge(usual: IpSubnet, held: Option<IpAddr>, taken: &[IpSubnet]) -> IpSubnet {
     let others = (16u8..32).rev().filter_map(|second| IpSubnet::new([172, second, 0, 0].into(), usual.prefix()));
     let fits = |subnet: &IpSubnet| match held {
@@ -146,7 +143,7 @@ fn check_subnet(subnet: IpSubnet, taken: &[Taken]) -> Result<(), Refusal> {
     }
 }
 
-/// Whether a container or the node can have the address: not the first and last of the subnet.
+/// Returns whether `address` is in `subnet` and is neither its first nor its last address.
 fn usable(subnet: IpSubnet, address: IpAddr) -> bool {
     subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size())
 }
@@ -192,7 +189,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Of an IPv4 network.
+    /// Builds the pools of an IPv4-only network.
     fn pools(wanted: &Wanted, taken: &[Taken]) -> Result<Vec<AddressRange>, Refusal> {
         super::pools(&[Family::V4], wanted, taken, None)
     }

@@ -1,4 +1,5 @@
-//! What further containers add to a plan and its names, where they change nothing that is there. Pure.
+//! Incremental plan updates: computes what new containers add to the plan and the DNS tables when nothing else changes.
+//! Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,23 +10,23 @@ use net::resolve::Tables;
 
 use super::plan::{Active, Actives, Inputs, add_containers, attach, nameless, standalone_ports};
 
-/// The containers that have come since a plan was made that has these networks: on their networks, with their ports, and their names. `None`
-/// unless that is all that has changed.
+/// Returns the attachments, ports and DNS records of the containers added between `before` and `now`. `networks` are
+/// the networks of the previous plan. Returns `None` if anything else has changed.
 pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) -> Option<(NodePlan, Tables)> {
     let Inputs { node: _, key: _, bridge: _, own, assigned, left_out, active, mtu } = *before;
-    // These two are large, and replaced when they change.
+    // These two inputs are large and are replaced on every change, so compare them by address.
     let is_same = std::ptr::eq(own, now.own) && std::ptr::eq(assigned, now.assigned);
     if !is_same || (left_out, mtu) != (now.left_out, now.mtu) {
         return None;
     }
-    // Who asks though nothing has changed has a reason to have the whole looked at.
+    // If nothing has changed, the caller requested this pass to have the full plan checked.
     let come = come(active, now.active).filter(|come| !come.is_empty())?;
     if shares_a_port(now, &come) {
         return None;
     }
     let mut part = NodePlan::empty(now.key.clone());
     for (id, active) in &come {
-        // Balancers lead to these.
+        // A task also changes its service's load balancer, which needs a full pass.
         if active.service.is_some() {
             return None;
         }
@@ -48,7 +49,8 @@ pub fn joining(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inputs<'_>) 
     Some((part, names))
 }
 
-/// Those that are new, or have become ready; `None` if one has gone, or has changed in another way.
+/// Returns the containers that are new or have become ready. Returns `None` if any container was removed or changed in
+/// another way.
 fn come(before: &Actives, now: &Actives) -> Option<Actives> {
     let (mut known, mut come) = (before.iter().peekable(), Actives::new());
     for (id, active) in now {
@@ -61,7 +63,8 @@ fn come(before: &Actives, now: &Actives) -> Option<Actives> {
     known.next().is_none().then_some(come)
 }
 
-/// Whether another container or a service has the number of a port of those that have come, on whichever address.
+/// Returns whether another container or a service publishes the same protocol and port number as an added container, on
+/// any address.
 fn shares_a_port(inputs: &Inputs<'_>, come: &Actives) -> bool {
     let number = |port: &PortSpec| (port.protocol, port.published);
     let wanted: BTreeSet<_> = come.values().flat_map(|active| &active.ports).map(number).collect();
@@ -70,7 +73,7 @@ fn shares_a_port(inputs: &Inputs<'_>, come: &Actives) -> bool {
         || inputs.assigned.endpoints.values().any(|service| has_one(&service.ports))
 }
 
-/// Whether a container's address is neither another one's nor a service's.
+/// Returns whether `address` belongs to exactly one container and to no service.
 fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
     let attachments = inputs.active.values().flat_map(|active| &active.attachments);
     let mut services = inputs.assigned.endpoints.values();
@@ -89,7 +92,8 @@ mod tests {
     use super::super::tests::{active, endpoint, port, with};
     use super::*;
 
-    /// Whether they join; if so, the sum is what is planned from the whole.
+    /// Returns whether the change can be applied incrementally. If it can, asserts that the result equals the full
+    /// plan.
     fn joins(before: &Inputs<'_>, now: &Inputs<'_>) -> bool {
         let (mut sum, mut all_names) = (plan(before), names(before));
         let Some((part, more)) = joining(before, &sum.networks, now) else { return false };
@@ -135,7 +139,8 @@ mod tests {
     fn container() -> impl Strategy<Value = Active> {
         use proptest::collection::vec;
         use proptest::sample::select;
-        // Among them names and addresses of the service and its tasks, the node's own network and one that there is not.
+        // Includes names and addresses of the service and its tasks, the default network, and a network that does not
+        // exist.
         let on = (select(vec![1u8, 1, 1, 1, 2, 2, 200, 7]), prop_oneof![1 => Just(2u8), 9 => 65u8..80]);
         let at = (select(vec![Protocol::Tcp, Protocol::Udp]), 80u16..86, select(vec!["", "", "::", "127.0.0.1"]));
         let published = at.prop_map(|(protocol, number, address)| PortSpec {

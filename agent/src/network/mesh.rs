@@ -1,4 +1,4 @@
-//! This node's end of the network between nodes, as it becomes known to the others.
+//! This node's WireGuard endpoint as advertised to other nodes, and path MTU discovery for the mesh.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -16,17 +16,19 @@ use tokio::time::Instant;
 use super::Networks;
 use crate::executor::blocking;
 
-/// Largest packet of the mesh whatever the hosts' network lets through: one that fits where packets are joined.
+/// Upper limit of the mesh MTU regardless of the underlying network, so that a packet still fits where packets are
+/// coalesced.
 const LARGEST_MTU: u32 = 8_920;
-/// How often it is asked how long packets may be though no node has moved: before the kernel forgets it (ip(7), ten minutes).
+/// Interval between path MTU probes when no node's address has changed. It is shorter than the ten minutes for which
+/// the kernel caches the result (ip(7)).
 const AGAIN: Duration = Duration::from_secs(300);
-/// How often it is asked at first while some nodes do not answer: these may not know of this one yet.
+/// Initial retry interval for path MTU probes while some nodes do not respond. Those nodes may not know this node yet.
 const SOON: Duration = Duration::from_secs(5);
-/// Nodes that come within this time are asked for together.
+/// Nodes that join within this interval are probed together.
 const TOGETHER: Duration = Duration::from_secs(1);
 
 impl Networks {
-    /// Says where other nodes reach this one.
+    /// Sets the address at which other nodes reach this node.
     pub fn set_reached(&self, address: Option<IpAddr>) {
         *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = address;
         if self.assigned().data_path_port.is_some() {
@@ -38,12 +40,12 @@ impl Networks {
         *self.reached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node's end of the mesh, for who tells others.
+    /// Subscribes to this node's WireGuard endpoint, so that the caller can advertise it.
     pub fn mesh(&self) -> watch::Receiver<Option<MeshEnd>> {
         self.mesh.subscribe()
     }
 
-    /// The other nodes as netd knows them, without a word to them; none where it does not tell.
+    /// Returns netd's cached state of the peers without probing them. Returns an empty list if netd cannot be queried.
     pub async fn known_peers(&self) -> Vec<PeerState> {
         if self.assigned().peers.is_empty() {
             return Vec::new();
@@ -55,12 +57,12 @@ impl Networks {
         })
     }
 
-    /// The device by which containers reach those of other nodes; `None` outside of a cluster.
+    /// Returns the name of the interface that carries container traffic to other nodes, or `None` outside a cluster.
     pub fn mesh_device(&self) -> Option<String> {
         self.assigned().data_path_port.map(|_| self.key.mesh())
     }
 
-    /// Bytes of the largest packet to another node: what the device that others reach this one by lets through, and all that is between.
+    /// Returns the mesh MTU in bytes, derived from the MTU of the advertised interface and the path MTU to other nodes.
     pub(super) fn mesh_mtu(&self) -> u32 {
         let way = Some(self.way.load(Ordering::Relaxed)).filter(|way| *way != 0);
         let found = self.device_mtu().into_iter().chain(way).min();
@@ -71,8 +73,8 @@ impl Networks {
         net::netlink::mtu_at(self.reached()?).ok().flatten()
     }
 
-    /// Finds out what the ways to the other nodes take, whenever these or this one are elsewhere, and now and then; as long as the agent
-    /// runs.
+    /// Measures the path MTU to the other nodes periodically and whenever a node's address changes. Runs until the
+    /// agent shuts down.
     pub async fn follow_ways(self: Arc<Self>) {
         let mut wanted = self.wanted.subscribe();
         let (mut asked, mut again, mut pause) = (None, Instant::now(), SOON);
@@ -93,15 +95,16 @@ impl Networks {
                 (asked, again) = (now, Instant::now() + pause);
             }
             tokio::select! {
-                // Its sender lives as long as this.
+                // This cannot fail, because `self` owns the sender.
                 _ = wanted.changed() => tokio::time::sleep(TOGETHER).await,
                 () = tokio::time::sleep_until(again) => {}
             }
         }
     }
 
-    /// What of the longest packet that routers let through does come to the other nodes, and whether all of these have answered. Where
-    /// nobody says that a packet is too long it is just lost (RFC 8899).
+    /// Verifies the path MTU that routers report by sending probes through the mesh. Returns the confirmed MTU and
+    /// whether all peers responded. Probing is needed because oversized packets can be dropped without an ICMP error
+    /// (RFC 8899).
     async fn try_way(&self, way: u32) -> (u32, bool) {
         if way == 0 {
             return (way, true);
@@ -118,7 +121,8 @@ impl Networks {
         }
     }
 
-    /// Has this node get another key in the mesh, as the managers refuse the one that it has: another node has it.
+    /// Generates a new WireGuard key for this node. Called when the managers reject the current key because another
+    /// node uses it.
     pub async fn renew_key(&self) {
         let renewed = async { Client::connect(self.paths.run()).await?.renew_key().await };
         match renewed.await {
@@ -132,7 +136,7 @@ impl Networks {
         }
     }
 
-    /// Tells of a node that says that it is reached where this one is.
+    /// Warns if another node advertises the same endpoint as this node.
     fn note_twin(&self, own: Option<MeshEnd>) {
         let assigned = self.assigned();
         let at = own.map(|own| own.endpoint());
@@ -146,7 +150,7 @@ impl Networks {
         }
     }
 
-    /// Notes how netd could carry it.
+    /// Records the mesh status reported by netd and publishes this node's endpoint.
     pub(super) fn note_mesh(&self, report: Option<MeshReport>) {
         let port = self.assigned().data_path_port;
         let (end, failure) = match (report, port, self.reached()) {
@@ -166,7 +170,7 @@ impl Networks {
     }
 }
 
-/// What the mesh leaves of a packet on a way that takes so many bytes.
+/// Returns the mesh MTU for a given path MTU, after subtracting the tunnel overhead.
 fn within(way: u32) -> u32 {
     way.saturating_sub(OVERHEAD).clamp(LEAST_MTU, LARGEST_MTU)
 }

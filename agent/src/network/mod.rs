@@ -1,7 +1,8 @@
-//! The node's network: what it should be ([`plan`]), and the one loop that makes it so.
+//! Node networking: the desired state ([`plan`]) and the single loop that applies it.
 //!
-//! Every change asks for one more application; while one runs, all further changes become the next. It is of the whole, unless containers
-//! have come that concern nobody else (`joining`).
+//! Every change requests another apply pass, and changes that arrive during a pass are coalesced into the next one. A
+//! pass applies the full plan, unless the only change is new containers that affect nothing else (see the `incremental`
+//! module).
 
 mod apply;
 mod attachments;
@@ -51,12 +52,12 @@ pub use remote_names::remote_containers;
 pub use repairs::Repairs;
 use served::Served;
 
-/// Name of the node's own network, as in Docker.
+/// Name of the node's default network, as in Docker.
 pub const BRIDGE: &str = "bridge";
 
-/// The node's network.
+/// Manages the node's networks, container network namespaces, published ports and DNS records.
 pub struct Networks {
-    /// What local names and addresses derive from. A join does not change it.
+    /// The ID from which local names and addresses are derived. It does not change when the node joins a cluster.
     local_id: NodeId,
     key: NodeKey,
     bridge: NetworkAssignment,
@@ -64,55 +65,57 @@ pub struct Networks {
     programs: Arc<dyn Programs>,
     kernel: Arc<net::Network>,
     state: Mutex<State>,
-    /// Held while a container's namespace is made or removed.
+    /// Per-container locks, held while the container's network namespace is created or removed.
     locks: Locks<ContainerId, tokio::sync::Mutex<()>>,
     wanted: watch::Sender<u64>,
     applied: watch::Sender<Applied>,
     netd: tokio::sync::Mutex<Option<net::netd::Client>>,
-    /// Every container of an earlier daemon has been taken over: before that, the plan lacks those that have not.
+    /// Whether all containers of the previous daemon have been adopted. Until then the plan is incomplete and is not
+    /// applied.
     settled: AtomicBool,
-    /// How forwarded packets fare in other programs' packet filters.
+    /// How other programs' firewall rules treat forwarded packets.
     passage: Mutex<net::nft::Passage>,
-    /// Held while a network's subnet is chosen.
+    /// Held while choosing the subnet of a new network.
     creating: Mutex<()>,
-    /// Held while the plan is brought into the kernel, or everything taken out of it.
+    /// Held while the plan is applied to the kernel, and during teardown.
     applying: tokio::sync::Mutex<()>,
-    /// Taken down for good: what still changes is not applied any more.
+    /// Whether the network has been torn down permanently. Later changes are not applied.
     down: AtomicBool,
-    /// Where other nodes reach this one; `None` while it is alone.
+    /// The address at which other nodes reach this node. `None` on a standalone node.
     reached: Mutex<Option<IpAddr>>,
-    /// Bytes of the largest packet that the ways to the other nodes take; 0: that is not known.
+    /// The smallest path MTU to any other node, in bytes, or 0 if unknown.
     way: AtomicU32,
-    /// This node's end of the mesh, while it works.
+    /// This node's WireGuard endpoint, while the mesh is up.
     mesh: watch::Sender<Option<MeshEnd>>,
-    /// Why there is none, though there should be.
+    /// The reason the mesh is down, if it should be up.
     mesh_failure: Mutex<Option<String>>,
-    /// A node that says that it is reached where this one is.
+    /// Another node that advertises the same endpoint as this node.
     twin: Mutex<Option<NodeId>>,
-    /// What others had changed.
+    /// Reports changes that other programs made to the node's network.
     repairs: Repairs,
-    /// The process of the netd that was told last; 0: none was.
+    /// PID of the netd process that was last configured, or 0 if there has been none.
     netd_process: AtomicU32,
 }
 
 struct State {
-    /// The id that this node has in `assigned`.
+    /// This node's ID as used in the current assignments.
     node: NodeId,
     assigned: Arc<Assignments>,
-    /// Networks that the node keeps.
+    /// Local-scope networks.
     own: Arc<BTreeMap<NetworkId, LocalNetwork>>,
-    /// Networks that cannot be on this node, and why.
+    /// Networks that cannot be created on this node, each with the reason.
     left_out: Arc<BTreeMap<NetworkId, String>>,
-    /// Networks that lie over what the host has got since, in words.
+    /// Warnings about networks that overlap host subnets which appeared after the network was created.
     overlaps: Vec<String>,
-    /// What else the plan is made without, in words.
+    /// Messages about other items that were dropped from the plan.
     denied: Vec<String>,
     active: Actives,
-    /// Namespaces of others that containers share, as of their next or present run.
+    /// For each container that shares another container's network namespace, the namespace used by its current or next
+    /// run.
     shared: BTreeMap<ContainerId, Partner>,
 }
 
-/// What of [`Inputs`] changes, at one moment.
+/// A snapshot of the mutable parts of [`Inputs`].
 struct OwnedInputs {
     node: NodeId,
     assigned: Arc<Assignments>,
@@ -122,26 +125,27 @@ struct OwnedInputs {
     mtu: u32,
 }
 
-/// The user namespace that a network namespace belongs to, where it is not the host's.
+/// The user namespace that owns a network namespace, if it is not the host's.
 #[derive(Debug)]
 pub enum NetworkOwner {
-    /// One of its own, with these ids.
+    /// A new user namespace with this ID mapping.
     New(IdMap),
-    /// The one of this file.
+    /// The existing user namespace bound at this path.
     Of(PathBuf),
 }
 
-/// A container whose network namespace another one shares, and with it its names.
+/// A container whose network namespace and name resolution files are shared by another container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partner {
-    /// Where its namespace is bound.
+    /// Path at which the network namespace is bind-mounted.
     pub netns: PathBuf,
-    /// The directory with its `hosts`, `hostname` and `resolv.conf`.
+    /// Directory that contains the container's `hosts`, `hostname` and `resolv.conf`.
     pub files: PathBuf,
 }
 
 impl Networks {
-    /// The network of a node; `assigned` is what an earlier daemon knew, `own` the networks that it kept.
+    /// Creates the controller. `assigned` and `local` are the assignments and local-scope networks that the previous
+    /// daemon stored.
     pub fn new(
         (local_id, node): (NodeId, NodeId),
         paths: Paths,
@@ -201,22 +205,22 @@ impl Networks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The id that this node has in its current assignments.
+    /// Returns this node's ID as used in the current assignments.
     pub fn node(&self) -> NodeId {
         self.state().node
     }
 
-    /// What others have changed of the node's network.
+    /// Returns the reporter for changes that other programs made to the node's network.
     pub fn repairs(&self) -> &Repairs {
         &self.repairs
     }
 
-    /// What the managers have sent last.
+    /// Returns the latest assignments received from the managers.
     pub fn assigned(&self) -> Arc<Assignments> {
         self.state().assigned.clone()
     }
 
-    /// Takes new assignments; names and rules follow.
+    /// Stores new assignments and requests an update of DNS records and firewall rules.
     pub fn assign(&self, node: NodeId, assigned: Arc<Assignments>) {
         let mut state = self.state();
         (state.node, state.assigned) = (node, assigned);
@@ -224,8 +228,8 @@ impl Networks {
         self.want();
     }
 
-    /// The network of this name or id, as containers of this node may join it. Where the managers and the node have one of
-    /// the same name, tasks mean the managers'.
+    /// Looks up a network by name or ID. If a swarm network and a local network have the same name, tasks get the swarm
+    /// network and standalone containers get the local one.
     pub fn named(&self, name: &str, standalone: bool) -> Option<Served> {
         if name == BRIDGE || name == "default" {
             return Some(Served::from(&self.bridge));
@@ -238,7 +242,7 @@ impl Networks {
         if standalone { own().or_else(assigned) } else { assigned().or_else(own) }
     }
 
-    /// A network by its id.
+    /// Looks up a network by ID.
     pub fn served(&self, id: NetworkId) -> Option<Served> {
         if id == self.bridge.id {
             return Some(Served::from(&self.bridge));
@@ -248,12 +252,12 @@ impl Networks {
         own.or_else(|| state.assigned.networks.get(&id).map(Served::from))
     }
 
-    /// A network's facts.
+    /// Returns the plan for the network with this ID.
     pub fn describe(&self, id: NetworkId) -> Option<NetworkPlan> {
         self.served(id).and_then(|network| network.plan())
     }
 
-    /// The networks that a container asks for; nothing asked for means the node's own.
+    /// Resolves the networks that a container requests. An empty list selects the default `bridge` network.
     pub fn resolve(&self, mode: &NetworkMode, standalone: bool) -> Result<Vec<(AttachmentSpec, Served)>> {
         let NetworkMode::Networks(specs) = mode else { return Ok(Vec::new()) };
         let own = [AttachmentSpec { network: BRIDGE.into(), ..AttachmentSpec::default() }];
@@ -272,7 +276,8 @@ impl Networks {
         specs.iter().map(find).collect()
     }
 
-    /// The same networks by their names, also where ids or nothing was given, each once.
+    /// Returns `mode` with every network given by name, replacing IDs and the implicit default. Fails if a network
+    /// appears twice.
     pub fn canonical(&self, mode: &NetworkMode) -> Result<NetworkMode> {
         let NetworkMode::Networks(_) = mode else { return Ok(mode.clone()) };
         let mut specs: Vec<AttachmentSpec> = Vec::new();
@@ -285,7 +290,7 @@ impl Networks {
         Ok(NetworkMode::Networks(specs))
     }
 
-    /// Published ports of a container, each with the port that was chosen.
+    /// Returns a container's published ports, including the host port chosen for each.
     pub fn published(&self, record: &Record) -> Vec<PortSpec> {
         match record.task {
             None => record.ports.clone(),
@@ -296,8 +301,11 @@ impl Networks {
         }
     }
 
-    /// Gives ports that name no address the one that the container's first network says. Networks that do not come by the
-    /// host publish none.
+    /// Sets the host IP of ports that have none to the default of the container's first network.
+    ///
+    /// # Errors
+    /// Fails if there are ports but all networks bypass the host (macvlan, ipvlan), since such networks cannot publish
+    /// ports.
     pub fn bind_ports(&self, network: &NetworkMode, ports: &mut [PortSpec]) -> Result<()> {
         let networks = self.resolve(network, true)?;
         let is_elsewhere = |(_, network): &(_, Served)| network.link.link.parent().is_some();
@@ -313,7 +321,8 @@ impl Networks {
         Ok(())
     }
 
-    /// The first of these networks, if packets of no one of them come by the host. One that is still to come does.
+    /// Returns the name of the first network if all the networks bypass the host (macvlan, ipvlan). A network that does
+    /// not exist yet counts as routed through the host.
     pub fn all_elsewhere(&self, network: &NetworkMode) -> Option<String> {
         let attachments = network.attachments();
         let is_elsewhere = |on: &AttachmentSpec| {
@@ -324,30 +333,32 @@ impl Networks {
         Some(first.network.clone())
     }
 
-    /// The lock of a container's namespace: whoever holds it makes or removes it.
+    /// Returns the lock that must be held to create or remove a container's network namespace.
     pub fn lock(&self, id: ContainerId) -> Arc<tokio::sync::Mutex<()>> {
         self.locks.of(id)
     }
 
-    /// Forgets a container that is gone.
+    /// Clears the shared-namespace entry of a removed container.
     pub fn forget(&self, id: ContainerId) {
         self.state().shared.remove(&id);
     }
 
-    /// Says whose namespace a container's next run shares.
+    /// Records the network namespace that the container's next run will share.
     pub fn share(&self, id: ContainerId, partner: Partner) {
         self.state().shared.insert(id, partner);
     }
 
-    /// Whose namespace a container shares.
+    /// Returns the owner of the network namespace that the container shares, if any.
     pub fn partner(&self, id: ContainerId) -> Option<Partner> {
         self.state().shared.get(&id).cloned()
     }
 
-    /// Makes a run's namespace, and with `owner` the user namespace that it belongs to.
+    /// Creates the network namespace for a container run and, if `owner` is given, binds the user namespace that owns
+    /// it.
     ///
     /// # Errors
-    /// [`Error::PortAllocated`] naming the holder, or what the kernel refused; nothing stays then.
+    /// Returns [`Error::PortAllocated`] if a published port is in use, or the kernel's error. Nothing is left behind on
+    /// failure.
     pub async fn open(&self, record: &Record, generation: u64, owner: Option<NetworkOwner>) -> Result<()> {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
@@ -370,10 +381,11 @@ impl Networks {
         made
     }
 
-    /// Connects a run whose namespace has been made; rules and names are in force when this returns.
+    /// Connects a container whose namespace already exists to its networks. Firewall rules and DNS records are in
+    /// effect on return.
     ///
     /// # Errors
-    /// What the kernel or netd refused.
+    /// Returns the error reported by the kernel or netd.
     pub async fn connect(&self, record: &Record) -> Result<()> {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
@@ -390,7 +402,7 @@ impl Networks {
         applied.verdict(record.id, &self.published(record))
     }
 
-    /// Takes over a run that an earlier daemon connected; [`settle`](Self::settle) has the rest.
+    /// Adopts a container run that the previous daemon connected. Call [`Self::settle`] once all runs are adopted.
     pub fn adopt(&self, record: &Record, generation: u64) {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
             let mut active = self.active(record, generation);
@@ -399,7 +411,8 @@ impl Networks {
         }
     }
 
-    /// Takes off a container that runs what an earlier daemon was killed over.
+    /// Removes interfaces that a running container should no longer have, which remain if the previous daemon was
+    /// killed mid-operation.
     pub async fn shed(&self, record: &Record, generation: u64) {
         let Some(active) = self.state().active.get(&record.id).cloned() else { return };
         let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
@@ -410,10 +423,10 @@ impl Networks {
         }
     }
 
-    /// Knows a container by another name; it is in force when this returns.
+    /// Changes a container's DNS name. The new name resolves on return.
     ///
     /// # Errors
-    /// If the node's names could not be changed.
+    /// Fails if the node's DNS records cannot be updated.
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
         match self.state().active.get_mut(&id) {
             Some(active) => Arc::make_mut(active).name = name.into(),
@@ -455,7 +468,7 @@ impl Networks {
         }
     }
 
-    /// Enters a container, if nobody has its ports.
+    /// Registers a container's sandbox, unless another container or a service uses one of its published ports.
     fn reserve(&self, record: &Record, generation: u64) -> Result<()> {
         let active = self.active(record, generation);
         let mut state = self.state();
@@ -479,8 +492,10 @@ impl Networks {
         Ok(())
     }
 
-    /// Removes a run's namespace; its devices go with the next plan, which nobody need wait for. A later run's is left alone.
-    /// The caller holds the container's [`lock`](Self::lock).
+    /// Removes the network namespace of one container run, leaving that of a later run untouched. Its interfaces are
+    /// removed asynchronously by the next apply pass.
+    ///
+    /// The caller must hold the container's [`Self::lock`].
     pub async fn remove(&self, id: ContainerId, generation: u64) {
         let ours = {
             let mut state = self.state();
@@ -504,14 +519,14 @@ impl Networks {
         }
     }
 
-    /// After an earlier daemon's containers were taken over: removes namespaces of runs that are no more, and brings kernel
-    /// and netd to what is left. `used` says whether this node ever had a container.
+    /// Finishes startup after the previous daemon's containers have been adopted. Removes stale network namespaces and
+    /// requests that the kernel and netd be reconciled. `used` is whether this node has ever had a container.
     pub async fn settle(self: &Arc<Self>, used: bool) {
         self.settled.store(true, Ordering::Release);
         let networks = self.clone();
         let swept = tokio::task::spawn_blocking(move || {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
-            // A run is entered before its namespace is made: what is found and not entered is nobody's.
+            // A run is registered before its namespace is created, so an unregistered namespace is stale.
             let is_used = |path: &PathBuf| networks.state().active.values().any(|active| active.netns == *path);
             for path in entries.map(|entry| entry.path()).filter(|path| !is_used(path)) {
                 let userns = networks.paths.userns(&path);
@@ -536,13 +551,15 @@ impl Networks {
             self.forget_others();
         }
         let declares = !self.assigned().networks.is_empty() || !self.state().own.is_empty();
-        // The last removal may have been cut off before its devices went, and netd holds their namespaces.
+        // The last removal may have been interrupted before its interfaces were deleted, and netd keeps their
+        // namespaces open.
         if used || declares || !is_bare || net::netd::Client::connect(self.paths.run()).await.is_ok() {
             self.want();
         }
     }
 
-    /// After a start of the machine what other nodes ran before it is old news: nobody is led there until managers have said more.
+    /// Drops cached backends and containers of other nodes. They are stale after a reboot, so no traffic is routed to
+    /// them until the managers send new assignments.
     fn forget_others(&self) {
         let mut state = self.state();
         let mut assigned = Assignments::clone(&state.assigned);
@@ -581,7 +598,7 @@ fn allocated(port: &PortSpec, holder: String) -> Error {
     }
 }
 
-/// The id of a network that every node has: the same after each start.
+/// Derives the ID of a predefined network. The ID is stable across restarts.
 fn predefined_id(name: &str, node: NodeId) -> NetworkId {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("{name} {node}").as_bytes());
     let bits = digest.as_ref().iter().take(16).fold(0u128, |bits, byte| bits << 8 | u128::from(*byte));

@@ -1,5 +1,5 @@
-//! Networks that would be in each other's way, or in the way of what the host has: they are left out, and the rest goes
-//! on without them. And packet filters of others that keep containers in.
+//! Detects networks whose subnets overlap each other or the host's. Those networks are excluded and the rest of the
+//! plan is still applied. Also describes host firewall rules that block container traffic.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,8 +15,8 @@ use super::{BRIDGE, Networks};
 use crate::Result;
 use crate::executor::blocking;
 
-/// What a chain of another program means for containers that refuses forwarded packets, and how it lets through those of devices
-/// whose names begin with `devices`.
+/// Returns a warning that another program's firewall `chain` drops forwarded packets, with instructions for allowing
+/// interfaces whose names start with `devices`.
 pub fn refusal(chain: &str, devices: &str) -> String {
     let remedy = match chain.split_once(' ') {
         Some(("firewalld", _)) => {
@@ -25,7 +25,7 @@ pub fn refusal(chain: &str, devices: &str) -> String {
             )
         }
         Some((program @ ("iptables-legacy" | "ip6tables-legacy"), chain)) => {
-            // Behind all that the host's rules say, but before what ufw rejects by default.
+            // Place the rule after the host's own rules, but before ufw's default reject.
             let place = if chain == "FORWARD" { "-A" } else { "-I" };
             format!("`for way in i o; do {program} {place} {chain} -$way {devices}+ -j ACCEPT; done` does")
         }
@@ -37,11 +37,11 @@ pub fn refusal(chain: &str, devices: &str) -> String {
     )
 }
 
-/// So many subnets managers are told of, at most.
+/// Maximum number of subnets reported to the managers.
 const MOST: usize = 64;
 
-/// The managers' networks that have addresses of the node's own ones, which were there first; and why they cannot be on
-/// the node.
+/// Returns the swarm networks that overlap a local network, each with an error message. The local network takes
+/// precedence.
 pub fn beside_own(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
     let own = std::iter::once(Served::from(inputs.bridge)).chain(inputs.own.values().map(Served::from));
     let own: Vec<(IpSubnet, String)> = own.flat_map(|network| named(&network)).collect();
@@ -53,7 +53,7 @@ pub fn beside_own(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
     inputs.assigned_networks().filter_map(reason).collect()
 }
 
-/// What containers are not connected as they are to be, and why.
+/// Returns the containers attached to an excluded network, each with the reason for the exclusion.
 pub fn stranded(inputs: &Inputs<'_>) -> BTreeMap<ContainerId, String> {
     let reason = |(id, active): (&ContainerId, &Arc<plan::Active>)| {
         let reason = active.attachments.iter().find_map(|on| inputs.left_out.get(&on.network))?;
@@ -62,12 +62,12 @@ pub fn stranded(inputs: &Inputs<'_>) -> BTreeMap<ContainerId, String> {
     inputs.active.iter().filter_map(reason).collect()
 }
 
-/// Its subnets, each with what people call it.
+/// Returns a network's subnets, each paired with the label `network <name>` for messages.
 fn named(network: &Served) -> Vec<(IpSubnet, String)> {
     network.subnets.iter().map(|subnet| (*subnet, format!("network {}", network.name))).collect()
 }
 
-/// What to do about a network that is in the way.
+/// Returns advice on resolving an overlap of this network's subnet.
 fn advice(network: &str) -> &'static str {
     match network {
         BRIDGE => "use another network with --network, or restart the daemon, which then chooses another subnet",
@@ -83,7 +83,8 @@ fn left_out(network: &str, subnet: IpSubnet, other: IpSubnet, holder: &str) -> S
     )
 }
 
-/// Those that lie in no other one: for private use first, the widest first, and no more than managers need to be told.
+/// Returns the subnets that are not contained in another one, at most `MOST` of them. Private subnets have priority,
+/// then larger ones.
 fn outermost(all: impl IntoIterator<Item = (IpSubnet, String)>) -> BTreeMap<IpSubnet, String> {
     let is_public = |subnet: &IpSubnet| match subnet.network() {
         IpAddr::V4(first) => !first.is_private(),
@@ -101,8 +102,8 @@ fn outermost(all: impl IntoIterator<Item = (IpSubnet, String)>) -> BTreeMap<IpSu
 }
 
 impl Networks {
-    /// The networks that the plan is to be made without, and why. One that the host got in the way of later stays: its
-    /// containers run.
+    /// Returns the networks to exclude from the plan, each with the reason. An existing network that a host subnet
+    /// overlaps later is not excluded, because its containers are running.
     pub(super) fn obstacles(&self, inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
         let mut all = beside_own(inputs);
         let networks = plan::networks(&Inputs { left_out: &all, ..*inputs });
@@ -126,7 +127,7 @@ impl Networks {
         all
     }
 
-    /// Notes what else the plan is made without, and tells what of it is new.
+    /// Stores the messages about other items dropped from the plan, and logs the new ones.
     pub(super) fn note_denied(&self, denied: Vec<String>) {
         let before = std::mem::replace(&mut self.state().denied, denied.clone());
         for reason in denied.iter().filter(|reason| !before.contains(reason)) {
@@ -134,10 +135,11 @@ impl Networks {
         }
     }
 
-    /// Subnets that this node has without its managers, each with what has it, for them to keep apart from.
+    /// Returns the subnets that the host and its local networks use, each with its owner, so that the managers can
+    /// avoid them.
     ///
     /// # Errors
-    /// If the kernel can't be asked.
+    /// Fails if the kernel cannot be queried.
     pub async fn surroundings(&self) -> Result<BTreeMap<IpSubnet, String>> {
         let networks = self.inputs(plan::networks);
         let kernel = self.kernel.clone();
@@ -163,7 +165,7 @@ impl Networks {
         Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("device {device}"))))))
     }
 
-    /// What of the managers' wishes this node does not carry out, for who makes a container.
+    /// Returns warnings about assignments that this node cannot fully apply, shown when a container is created.
     pub(super) fn shortcomings(&self) -> Vec<String> {
         let (assigned, left_out, others) = {
             let state = self.state();

@@ -1,4 +1,4 @@
-//! A network of the cluster, as a user asks for it in the words for a node's own. Pure.
+//! Converts a `network create` request into the spec of a swarm network. Pure.
 
 use model::{Ipam, Link, LinkOptions, NetworkSpec};
 use net::plan::Family;
@@ -8,10 +8,10 @@ use super::own::CreateNetwork;
 use crate::{Error, Result};
 
 impl CreateNetwork {
-    /// What managers are to be told.
+    /// Converts the request into the spec to send to the managers.
     ///
     /// # Errors
-    /// [`Error::Network`] naming what cannot be, or not on several nodes.
+    /// Returns [`Error::Network`] if an option is invalid or cannot work across nodes.
     pub fn spec(self) -> Result<NetworkSpec> {
         let Self { name, driver, options, labels, internal, attachable, families, wanted } = self;
         let refuse = |reason: String| Error::Network { name: name.clone(), reason };
@@ -27,7 +27,8 @@ impl CreateNetwork {
     }
 }
 
-/// What is asked for must fit together; which subnet is free, and what is left to choose, managers know.
+/// Checks that the addressing options are consistent. The managers check for overlaps and choose whatever is
+/// unspecified.
 fn check(families: &[Family], wanted: &Wanted) -> std::result::Result<(), String> {
     let Wanted { subnets, ranges, gateways, auxiliary } = wanted;
     if subnets.is_empty() && !(ranges.is_empty() && gateways.is_empty() && auxiliary.is_empty()) {

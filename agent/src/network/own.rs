@@ -1,4 +1,4 @@
-//! Networks that the node keeps, and containers that join and leave networks while they run.
+//! Local-scope networks, and connecting or disconnecting running containers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,56 +13,55 @@ use crate::containers::Record;
 use crate::db::Contents;
 use crate::{Error, Result, clock, random};
 
-/// A network to make.
+/// A request to create a network.
 #[derive(Debug, Clone, Default)]
 pub struct CreateNetwork {
-    /// Its name.
     pub name: String,
-    /// `bridge`, which may be left out, `macvlan` or `ipvlan`.
+    /// `bridge` (the default if empty), `macvlan` or `ipvlan`.
     pub driver: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     pub options: BTreeMap<String, String>,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// No way out.
+    /// Whether the network has no external access.
     pub internal: bool,
-    /// For show: standalone containers may always join.
+    /// Informational for local networks, which standalone containers can always join.
     pub attachable: bool,
-    /// Which families it is to have.
+    /// The enabled IP address families.
     pub families: Vec<Family>,
-    /// Its addresses.
+    /// The requested subnets, ranges and gateways.
     pub wanted: ipam::Wanted,
 }
 
-/// A network as listed.
+/// A network as shown by `network ls`.
 #[derive(Debug, Clone)]
 pub struct NetworkView {
-    /// What it is; without labels and time where the managers know them.
+    /// The network's configuration. For swarm networks the labels and creation time are unset, since only the managers
+    /// have them.
     pub network: LocalNetwork,
-    /// Docker's name for what carries it.
+    /// The driver name, as Docker reports it.
     pub driver: &'static str,
-    /// Whether it is the managers'.
+    /// Whether this is a swarm network assigned by the managers.
     pub assigned: bool,
 }
 
 impl NetworkView {
-    /// Whether every node has it.
+    /// Returns whether this is one of the predefined networks `bridge`, `host` and `none`.
     pub fn is_predefined(&self) -> bool {
         PREDEFINED.iter().any(|(name, _)| *name == self.network.name) && !self.assigned
     }
 }
 
-/// Drivers whose networks lie on a device of the host.
+/// Drivers whose networks use a host interface as their parent.
 const ON_PARENT: [&str; 2] = ["macvlan", "ipvlan"];
 
-/// Length of a node's prefix: room for 65,536 subnets.
+/// Length of a node's IPv6 ULA prefix, enough for 65,536 subnets.
 const ULA_PREFIX: u8 = 48;
 
-/// Names that every node has, with their drivers.
+/// Names and drivers of the networks that exist on every node.
 const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
 
 impl Networks {
-    /// All networks that containers of this node may name.
+    /// Lists all networks available to containers on this node.
     pub fn list(&self) -> Vec<NetworkView> {
         let (own, assigned) = {
             let state = self.state();
@@ -78,7 +77,7 @@ impl Networks {
             driver: driver(&network.driver),
             assigned: false,
         });
-        // The managers' `bridge` is the cluster's; what is called so here is this node's own.
+        // Skip the managers' cluster-wide `bridge`: on a node, that name refers to the local network.
         let is_predefined = |name: &str| PREDEFINED.iter().any(|(known, _)| *known == name);
         let assigned = assigned.networks.values().filter(|network| !is_predefined(&network.name)).map(|network| {
             let mut view = plain(network.id, &network.name, self.served_pools(network.id));
@@ -98,10 +97,11 @@ impl Networks {
         served.subnets.iter().filter_map(pool).collect()
     }
 
-    /// The network that a name, an id or the beginning of an id means, in this order.
+    /// Finds a network by name or full ID, or else by ID prefix.
     ///
     /// # Errors
-    /// [`Error::NoSuchNetwork`], [`Error::AmbiguousNetwork`].
+    /// Returns [`Error::NoSuchNetwork`] if nothing matches, or [`Error::AmbiguousNetwork`] if the prefix matches
+    /// several networks.
     pub fn find(&self, text: &str) -> Result<NetworkView> {
         let list = self.list();
         let exact = |view: &&NetworkView| view.network.name == text || view.network.id.to_string() == text;
@@ -117,10 +117,11 @@ impl Networks {
         }
     }
 
-    /// Makes a network; the caller writes it down.
+    /// Creates a local network. The caller must persist it.
     ///
     /// # Errors
-    /// [`Error::NetworkExists`], [`Error::Network`] naming what it overlaps or lacks.
+    /// Returns [`Error::NetworkExists`] if the name is taken, or [`Error::Network`] if the options are invalid or the
+    /// subnet overlaps another.
     pub fn create(&self, request: CreateNetwork) -> Result<LocalNetwork> {
         let CreateNetwork { name, driver, options, labels, internal, attachable, families, wanted } = request;
         model::check_object_name("network", &name)?;
@@ -131,7 +132,7 @@ impl Networks {
         }
         let driver = if ON_PARENT.contains(&driver.as_str()) { driver } else { String::new() };
         let link = LinkOptions::parse(&driver, &options).map_err(|error| refuse(error.to_string()))?.link;
-        // Such a network has the subnet of the host's own network.
+        // A macvlan or ipvlan network uses the subnet of the host's network, so that overlap is expected.
         let foreign = if link.parent().is_some() { Vec::new() } else { net::netlink::foreign_subnets(&self.key)? };
         let id = NetworkId::from_random(random::bits128()?);
         let _one_at_a_time = self.creating.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -148,13 +149,14 @@ impl Networks {
         Ok(network)
     }
 
-    /// What a network is to lie on must be there, and what it is to be called must not.
+    /// Checks that a parent interface exists and that a custom bridge name is not already in use.
     fn check_link(&self, link: &Link) -> std::result::Result<(), String> {
         let unknown = |error: net::Error| error.to_string();
         match link {
             Link::Macvlan { parent, .. } | Link::Ipvlan { parent, .. } => {
                 let made = net::netlink::ensure_parent(&self.key, parent);
-                // A network that is removed at once, or refused, leaves no device of a VLAN behind.
+                // Invalidate the cached kernel state so that no VLAN interface is left behind if the network is
+                // rejected or removed immediately.
                 self.kernel.look_again();
                 made.and_then(|_| net::netlink::try_ipvlan(parent, link))
                     .map_err(|error| format!("it cannot lie on {parent} (-o parent=DEVICE[.VLAN]): {error}"))
@@ -166,7 +168,7 @@ impl Networks {
         }
     }
 
-    /// Forgets a network of the node's own.
+    /// Removes a local network from the plan.
     pub fn discard(&self, id: NetworkId) {
         self.change_own(|own| own.remove(&id));
     }
@@ -176,10 +178,10 @@ impl Networks {
         self.want();
     }
 
-    /// Brings a container that runs to the networks of its record. What cannot be done is undone.
+    /// Updates a running container's attachments to match its record. The change is rolled back on failure.
     ///
     /// # Errors
-    /// What the kernel or netd refused.
+    /// Returns the error reported by the kernel or netd.
     pub async fn reconnect(&self, record: &Record) -> Result<()> {
         let Some(generation) = self.state().active.get(&record.id).map(|active| active.generation) else {
             return Ok(());
@@ -202,18 +204,19 @@ impl Networks {
         done
     }
 
-    /// Names of a container's devices as they are now, in the order of its attachments.
+    /// Returns the container's current interface names, in the order of its attachments.
     pub fn device_names(&self, record: &Record) -> Vec<String> {
         let active = self.active(record, 0);
         active.attachments.into_iter().map(|on| on.interface).collect()
     }
 }
 
-/// The subnet of the node's own `bridge`, as a new daemon finds the node.
+/// Chooses the subnet of the default `bridge` network at daemon startup.
 pub fn bridge_subnet(node: NodeId, usual: IpSubnet, contents: &Contents) -> IpSubnet {
     let id = predefined_id(BRIDGE, node);
     let attachments = contents.containers.iter().flat_map(|record| &record.attachments);
-    // What is on it keeps its address. After a boot nothing is, and containers get other ones when they start.
+    // Containers on the network keep their addresses. After a reboot there are none, and containers get new addresses
+    // when they start.
     let there = net::netlink::observe(&NodeKey::of(node)).ok();
     let is_there = |address: &IpAddr| {
         there.as_ref().is_none_or(|found| found.subnets.keys().any(|subnet| subnet.contains(*address)))
@@ -222,7 +225,7 @@ pub fn bridge_subnet(node: NodeId, usual: IpSubnet, contents: &Contents) -> IpSu
     let mut held = held.filter(is_there);
     let assigned = contents.networks.networks.values().filter(|network| network.name != BRIDGE);
     let own = contents.local_networks.values().flat_map(|network| network.pools.iter().map(|pool| pool.subnet));
-    // Where the kernel does not tell, the first container on it will.
+    // If the kernel cannot be queried, any overlap is reported when the first container joins the network.
     let host = net::netlink::foreign_subnets(&NodeKey::of(node)).unwrap_or_default();
     let host = host.into_iter().map(|(subnet, _)| subnet);
     let taken: Vec<IpSubnet> =
@@ -230,7 +233,7 @@ pub fn bridge_subnet(node: NodeId, usual: IpSubnet, contents: &Contents) -> IpSu
     ipam::of_bridge(usual, held.find(IpAddr::is_ipv4), &taken)
 }
 
-/// Where a node's IPv6 subnets are chosen from: a prefix of its own of the addresses that are for private use (RFC 4193).
+/// Derives the node's unique local address prefix (RFC 4193), from which its IPv6 subnets are chosen.
 fn ula(node: NodeId) -> Option<IpSubnet> {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("ula {node}").as_bytes());
     let mut octets = [0; 16];
@@ -263,7 +266,7 @@ fn taken(list: &[NetworkView], foreign: Vec<(model::IpSubnet, String)>) -> Vec<T
     networks.chain(routes).collect()
 }
 
-/// Docker's name of a driver.
+/// Returns the driver name as Docker reports it.
 fn driver(name: &str) -> &'static str {
     ON_PARENT.into_iter().chain(["overlay"]).find(|known| *known == name).unwrap_or("bridge")
 }

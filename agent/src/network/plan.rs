@@ -1,4 +1,4 @@
-//! From assignments and running containers to the node's network and its names. Pure.
+//! Computes the node's network plan and DNS tables from assignments and running containers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -20,35 +20,36 @@ use super::BRIDGE;
 use super::remote_names::remote_containers;
 use super::served::Served;
 
-/// Containers that have a network namespace now. Copies share them, so that it costs next to nothing to see which have changed.
+/// The containers that currently have a network namespace. Clones share their entries, which makes detecting changes
+/// cheap.
 pub type Actives = BTreeMap<ContainerId, Arc<Active>>;
 
-/// A container that has a network namespace now.
+/// The network configuration of a container that currently has a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Active {
-    /// Its name.
+    /// The container's name.
     pub name: String,
-    /// Its task, if it is one's.
+    /// The container's task, or `None` for a standalone container.
     pub task: Option<TaskId>,
-    /// Its service, if it is one's.
+    /// The container's service, or `None` for a standalone container.
     pub service: Option<model::ServiceId>,
-    /// The run that the namespace is of.
+    /// The container run that the namespace belongs to.
     pub generation: u64,
-    /// Where its namespace is bound.
+    /// Path at which the namespace is bind-mounted.
     pub netns: PathBuf,
-    /// Whether the namespace exists.
+    /// Whether the namespace has been created.
     pub ready: bool,
-    /// Its networks.
     pub attachments: Vec<On>,
-    /// Published ports of a standalone container, each with its published port.
+    /// The published ports of a standalone container, each with its host port set.
     pub ports: Vec<PortSpec>,
-    /// Servers that unknown names go to; empty: the host's.
+    /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<IpAddr>,
-    /// What of the node itself it may reach.
+    /// The host addresses that the container may access.
     pub reach: Reach,
 }
 
-/// What a container's further hosts open to it: `host-gateway` the node's own ports, an address of a link that one.
+/// Derives a container's host access from its extra hosts. `host-gateway` grants access to the node's ports, and a
+/// link-local or cloud metadata address grants access to that address.
 pub fn reach(hosts: &[HostEntry]) -> Reach {
     let address = |entry: &HostEntry| match entry.address {
         HostAddress::Ip(address) => Some(address),
@@ -60,24 +61,22 @@ pub fn reach(hosts: &[HostEntry]) -> Reach {
     }
 }
 
-/// A container on a network.
+/// A container's attachment to one network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct On {
-    /// Which network.
     pub network: NetworkId,
-    /// Its addresses there, one a family at most.
+    /// The container's addresses on the network, at most one per family.
     pub addresses: Vec<IpAddr>,
-    /// Its further names there.
+    /// Additional DNS names of the container on the network.
     pub aliases: Vec<String>,
-    /// Its own names for others.
+    /// Aliases by which this container refers to other containers (`--link`).
     pub links: BTreeMap<String, String>,
-    /// Its device's link address.
     pub mac: MacAddress,
-    /// Its device's name.
+    /// The interface name inside the container.
     pub interface: String,
-    /// Its device's further addresses.
+    /// Additional link-local addresses of the interface.
     pub link_local: Vec<IpAddr>,
-    /// Its device's kernel parameters.
+    /// Kernel parameters to set on the interface.
     pub sysctls: BTreeMap<String, String>,
 }
 
@@ -87,42 +86,45 @@ impl On {
     }
 }
 
-/// Names of a container's devices, of which some are given: the others get the first free ones of `eth0`, `eth1` and so on.
+/// Returns a container's interface names. Interfaces without a name in `given` get the first unused names from `eth0`,
+/// `eth1` and so on.
 pub fn interfaces(given: &[Option<String>]) -> Vec<String> {
     let used: BTreeSet<&String> = given.iter().flatten().collect();
     let mut free = (0..).map(|index| format!("eth{index}")).filter(|name| !used.contains(name));
     given.iter().map(|name| name.clone().unwrap_or_else(|| free.next().unwrap_or_default())).collect()
 }
 
-/// All that the network is made from.
+/// All inputs from which the network plan is computed.
 #[derive(Debug)]
 pub struct Inputs<'a> {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// Its key.
+    /// The key from which the names of this node's kernel objects are derived.
     pub key: &'a NodeKey,
-    /// The node's own network for standalone containers.
+    /// The node's default network for standalone containers.
     pub bridge: &'a NetworkAssignment,
-    /// Networks that the node keeps.
+    /// Local-scope networks.
     pub own: &'a BTreeMap<NetworkId, LocalNetwork>,
-    /// What the managers have sent.
+    /// The assignments received from the managers.
     pub assigned: &'a Assignments,
-    /// Networks that cannot be on this node, and why: the rest is planned without them.
+    /// Networks that cannot be created on this node, each with the reason. The plan omits them.
     pub left_out: &'a BTreeMap<NetworkId, String>,
-    /// Containers with a namespace.
+    /// The containers that have a network namespace.
     pub active: &'a Actives,
-    /// Largest packet to another node, in bytes, as far as this one is concerned.
+    /// This node's mesh MTU in bytes, before other nodes' limits are considered.
     pub mtu: u32,
 }
 
 impl Inputs<'_> {
-    /// Bytes of the largest packet that every node takes: a switch drops what is too long for who is to have it, and says nothing.
+    /// Returns the smallest mesh MTU of all nodes, in bytes. A switch silently drops packets that are too large for the
+    /// receiver.
     fn mtu(&self) -> u32 {
         let others = self.assigned.peers.values().filter_map(|end| end.mtu);
         others.fold(self.mtu, u32::min).max(net::peers::LEAST_MTU)
     }
 
-    /// The managers' networks. Their `bridge` is none: whoever asks for that is on the node's own.
+    /// Returns the swarm networks except `bridge`. Containers that request `bridge` use the node's local network of
+    /// that name.
     pub(super) fn assigned_networks(&self) -> impl Iterator<Item = &NetworkAssignment> {
         self.assigned.networks.values().filter(|network| network.name != BRIDGE)
     }
@@ -143,15 +145,15 @@ impl Inputs<'_> {
     }
 }
 
-/// The networks that the node is to have.
+/// Returns the networks that should exist on the node.
 pub fn networks(inputs: &Inputs<'_>) -> Vec<NetworkPlan> {
     let is_used = |id| inputs.active.values().any(|active| active.attachments.iter().any(|on| on.network == id));
-    // The node's own network appears with its first container.
+    // The default network is only created once a container uses it.
     let served = inputs.networks().filter(|network| network.id != inputs.bridge.id || is_used(network.id));
     served.filter_map(|network| network.plan()).collect()
 }
 
-/// The node's whole network.
+/// Computes the node's full network plan.
 pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     let mut plan = NodePlan { firewall: inputs.assigned.firewall.clone(), ..NodePlan::empty(inputs.key.clone()) };
     plan.networks = networks(inputs);
@@ -174,14 +176,14 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
             plan.draining.extend(addresses().filter(|_| !serves(backend)));
         }
     }
-    // A fixed address is the next task's.
+    // A lost task's static address may already belong to its replacement.
     let is_here = |address: &IpAddr| plan.attachments.iter().any(|on| on.addresses.contains(address));
     let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.lost.iter().copied());
     plan.lost = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
     plan
 }
 
-/// The way to the other nodes, once there may be some.
+/// Plans the WireGuard mesh. Returns `None` if the node is not in a cluster.
 fn mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
     let port = inputs.assigned.data_path_port?;
     let routed = |network: &&NetworkAssignment| plan.network(network.id).is_some_and(|plan| plan.link == Link::Routed);
@@ -233,7 +235,7 @@ fn address_on(backend: &Backend, network: NetworkId, family: Family) -> Option<I
     addresses_on(backend, network).find(|address| Family::of(*address) == family)
 }
 
-/// Whether new connections that begin or enter at a node may go to a task.
+/// Returns a predicate for whether a task may receive new connections that originate on or enter through `node`.
 fn serves_at(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
     let is_here = move |backend: &Backend| backend.node == node;
     let here_alone = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.serves && is_here(b));
@@ -256,14 +258,14 @@ fn vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     }
 }
 
-/// Protocol, published port, and the address that it is on.
+/// The protocol, host port and host address of a published port.
 pub type PortKey = (Protocol, u16, Option<IpAddr>);
 
 fn port_key(port: &PortSpec) -> Option<PortKey> {
     Some((port.protocol, port.published?, port.host_ip))
 }
 
-/// Ports that standalone containers have here, each with the container's name.
+/// Returns the ports published by standalone containers on this node, each with the container's name.
 pub fn own_ports<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
     let keys = |active: &'a Arc<Active>| {
         active.ports.iter().filter_map(port_key).map(|key| (key, active.name.as_str())).collect::<Vec<_>>()
@@ -271,7 +273,7 @@ pub fn own_ports<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
     inputs.active.values().filter(|active| active.ready).flat_map(keys).collect()
 }
 
-/// Who of these has a port that cannot be had beside this one.
+/// Returns the name of the standalone container, if any, whose published port conflicts with `port`.
 pub fn holder<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSpec) -> Option<&'a str> {
     let (protocol, published, host_ip) = port_key(port)?;
     let from = own.range((protocol, published, None)..);
@@ -279,7 +281,7 @@ pub fn holder<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSpec) -> Option<&
     same.find(|((_, _, address), _)| addresses_clash(*address, host_ip)).map(|(_, name)| *name)
 }
 
-/// Whether two ports can't be had at once: one protocol, one number, and not two different addresses.
+/// Returns whether two published ports conflict: same protocol, same host port and overlapping host addresses.
 pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
     match (port_key(one), port_key(other)) {
         (Some((p, n, a)), Some((q, m, b))) => p == q && n == m && addresses_clash(a, b),
@@ -287,7 +289,8 @@ pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
     }
 }
 
-/// Ports that services have on this node, each with whose it is: those of all nodes, and others where a task is.
+/// Returns the ports that services publish on this node, each with its service. These are all ingress ports, plus the
+/// host-mode ports of services with a task here.
 pub fn service_ports<'a>(
     assigned: &'a Assignments,
     active: &Actives,
@@ -301,8 +304,8 @@ pub fn service_ports<'a>(
     all.filter(move |(service, port)| port.mode == PublishMode::Ingress || is_here(service))
 }
 
-/// Where connections to a published port go: to the address of each family that the port is on. On an IPv6 address, a
-/// container without one is reached by its IPv4 address.
+/// Returns the destinations of a published port, one for each address family that it is published on. A port on an IPv6
+/// address falls back to the container's IPv4 address if the container has no IPv6 address.
 fn targets(port: &PortSpec, address: impl Fn(Family) -> Option<IpAddr>) -> Vec<SocketAddr> {
     let (four, six) = (address(Family::V4), address(Family::V6));
     let addresses = match port.host_ip {
@@ -313,12 +316,12 @@ fn targets(port: &PortSpec, address: impl Fn(Family) -> Option<IpAddr>) -> Vec<S
     addresses.into_iter().flatten().map(|address| SocketAddr::new(address, port.target)).collect()
 }
 
-/// A port that leads nowhere yet.
+/// Returns a port plan without backends.
 fn idle((protocol, published, host_ip): PortKey) -> PortPlan {
     PortPlan { protocol, published, host_ip, backends: Vec::new(), snat: false, affinity: false }
 }
 
-/// The [`targets`] at a container here: on the first network that has a way out, if there is one.
+/// Returns the [`targets`] of a port on a local container, preferring the first network with external access.
 fn targets_at(active: &Active, port: &PortSpec, plan: &NodePlan, inputs: &Inputs<'_>) -> Vec<SocketAddr> {
     targets(port, |family| {
         let meets_host = |on: &&On| plan.network(on.network).is_some_and(NetworkPlan::meets_host);
@@ -327,7 +330,7 @@ fn targets_at(active: &Active, port: &PortSpec, plan: &NodePlan, inputs: &Inputs
     })
 }
 
-/// Where the ports of standalone containers lead to.
+/// Plans the published ports of standalone containers.
 pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap<PortKey, PortPlan> {
     let mut published = BTreeMap::new();
     for active in inputs.active.values().filter(|active| active.ready) {
@@ -343,7 +346,8 @@ fn ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     let mut published = standalone_ports(plan, inputs);
     let mut crossing = Crossing::default();
     for active in inputs.active.values().filter(|active| active.ready) {
-        // Other nodes' clients may come as soon as the container runs, whoever is told first, and go on as long as it does.
+        // Accept traffic from other nodes for as long as the container runs, regardless of which node receives its
+        // assignments first.
         let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
         let ingress = service.into_iter().flat_map(|of| &of.ports).filter(|port| port.mode == PublishMode::Ingress);
         let here = ingress.flat_map(|port| {
@@ -375,8 +379,8 @@ fn ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     plan.ports.iter_mut().for_each(|port| port.backends.truncate(MAX_BACKENDS));
 }
 
-/// Where a port of a service leads to at one of its tasks, whichever node that is on, if it serves; `crossing` learns of it where
-/// clients cross.
+/// Returns the destinations of a service port on one task, local or remote, or none if the task does not accept
+/// traffic. Records remote destinations in `crossing` for the routing mesh.
 fn lead(
     endpoint: &ServiceEndpoint,
     port: &PortSpec,
@@ -391,11 +395,12 @@ fn lead(
     }
     let peer = plan.mesh.iter().flat_map(|mesh| &mesh.mesh.peers).find(|peer| peer.node == backend.node);
     let Some(peer) = peer.filter(|_| port.mode == PublishMode::Ingress) else { return Vec::new() };
-    // By a port on IPv6 alone netd speaks to IPv4 addresses: where their network is not here it would ask the outside for them.
+    // For an IPv6-only port, netd proxies to IPv4 addresses. Drop those whose network is not on this node, or the
+    // connection would leave through the default route.
     let sides = || plan.networks.iter().flat_map(|network| &network.subnets);
     let is_on_six = port.host_ip.is_some_and(|address| address.is_ipv6());
     found.retain(|at| !is_on_six || at.is_ipv6() || sides().any(|side| side.subnet.contains(at.ip())));
-    // Connections that were led there go on also while it drains.
+    // Existing connections to the task keep working while it drains.
     for at in &found {
         let forwarded = port.published.map(|published| (port.protocol, published, peer.zone));
         crossing.away.entry(at.ip()).or_default().extend(forwarded);
@@ -403,7 +408,8 @@ fn lead(
     if serves { found } else { Vec::new() }
 }
 
-/// A task's address of a family that published ports lead to: on the first network that has a way out, if there is one.
+/// Returns the task address of `family` that published ports forward to, preferring the first network with external
+/// access.
 fn target_on(endpoint: &ServiceEndpoint, backend: &Backend, inputs: &Inputs<'_>, family: Family) -> Option<IpAddr> {
     let known = |id| endpoint.networks.iter().find(|on| on.network == id);
     let is_here = backend.node == inputs.node;
@@ -420,10 +426,10 @@ fn target_on(endpoint: &ServiceEndpoint, backend: &Backend, inputs: &Inputs<'_>,
     address_on(backend, network, family)
 }
 
-/// All names of the node, and who may ask for which.
+/// Builds the node's DNS tables: all records, and the networks on which each container may resolve names.
 pub fn names(inputs: &Inputs<'_>) -> Tables {
     let mut tables = nameless(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
-    // Where a container was given a service's virtual address, the service's name means its tasks.
+    // If a container holds a service's VIP, the service name resolves to its task addresses instead.
     let attachments = inputs.active.values().flat_map(|active| &active.attachments);
     let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
     for endpoint in inputs.assigned.endpoints.values() {
@@ -442,7 +448,7 @@ pub fn names(inputs: &Inputs<'_>) -> Tables {
     tables
 }
 
-/// The zones of these networks, still without names.
+/// Returns DNS tables with an empty zone for each network.
 pub(super) fn nameless(networks: &[NetworkPlan]) -> Tables {
     let mut tables = Tables::default();
     for network in networks {
@@ -461,7 +467,8 @@ pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
             for &address in addresses {
                 zone.add(&active.name, address);
                 zone.add(&id.short(), address);
-                // A task's aliases are its service's, which only traffic that it can serve may reach.
+                // A task's aliases belong to its service and must resolve only to tasks that accept traffic, so they
+                // are not added here.
                 if active.task.is_none() || inputs.own.contains_key(network) {
                     aliases.iter().for_each(|alias| zone.add(alias, address));
                 }
@@ -479,7 +486,7 @@ fn asker(inputs: &Inputs<'_>, tables: &Tables, active: &Active) -> Asker {
     let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
     let links = active.attachments.iter().flat_map(|on| &on.links);
     let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
-    // Questions are a way out: who has none asks only servers that are on its networks.
+    // Forwarded DNS queries are external access, so a container without it may only use servers on its own networks.
     let has_way_out = networks.iter().any(|network| !inputs.is_internal(*network));
     let is_beside = |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.holds(address));
     let servers = active.dns.iter().filter(|address| has_way_out || is_beside(**address));

@@ -1,4 +1,4 @@
-//! Ports of the host for standalone containers.
+//! Host port allocation for standalone containers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -10,7 +10,7 @@ use super::{Networks, allocated};
 use crate::{Error, Result};
 
 impl Networks {
-    /// The ports that each service has on this node, by its name.
+    /// Returns the ports that each service publishes on this node, by service name.
     pub fn of_services(&self) -> BTreeMap<String, Vec<PortSpec>> {
         let state = self.state();
         let mut all: BTreeMap<String, Vec<PortSpec>> = BTreeMap::new();
@@ -20,11 +20,13 @@ impl Networks {
         all
     }
 
-    /// Chooses a number for each port that has none, and another one for each that was chosen and is somebody else's by now. `used` are
-    /// those of containers that run; `kept` those of the others, which are given away last.
+    /// Allocates a host port for each port that has none, and reallocates automatically chosen ports that are now in
+    /// use. `used` lists the ports of running containers. `kept` lists those of stopped containers, which are reused
+    /// last.
     ///
     /// # Errors
-    /// [`Error::NoFreePort`], and [`Error::PortAllocated`] where two are one port of the host.
+    /// Returns [`Error::NoFreePort`] if the range is exhausted, or [`Error::PortAllocated`] if two entries use the same
+    /// host port.
     pub fn choose_ports<'a>(
         &self,
         ports: &mut [PortSpec],
@@ -54,16 +56,17 @@ impl Networks {
     }
 }
 
-/// What containers and services make of a number.
+/// How containers and services use a host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Number {
     Free,
-    /// One that rests has had it.
+    /// Last used by a container that is now stopped.
     Kept,
     Used,
 }
 
-/// The number of before unless it is used, else the lowest free one, else the lowest that is only kept; of those that the host has free.
+/// Chooses the previous port if it is not in use, else the lowest free port, else the lowest port of a stopped
+/// container. Only ports that pass `is_free` are considered.
 fn choose(
     range: PortRange,
     before: Option<u16>,
@@ -76,13 +79,13 @@ fn choose(
     before.into_iter().chain(all(Number::Free)).chain(all(Number::Kept)).find(|number| is_free(*number))
 }
 
-/// The numbers that a port cannot have beside these others.
+/// Returns the host ports in `others` that would conflict with `port`.
 fn numbers_in_the_way<'a>(port: &PortSpec, others: impl Iterator<Item = &'a PortSpec>) -> impl Iterator<Item = u16> {
     let rivals = others.filter(|other| other.protocol == port.protocol && addresses_clash(other.host_ip, port.host_ip));
     rivals.filter_map(|other| other.published)
 }
 
-/// A port of the host leads to one of a container's; that one may be named twice.
+/// Checks that each host port maps to only one port of the container. Identical duplicates are allowed.
 fn check_own(ports: &[PortSpec]) -> Result<()> {
     let mut seen: BTreeMap<(Protocol, Option<u16>), Vec<&PortSpec>> = BTreeMap::new();
     for port in ports {
@@ -95,7 +98,7 @@ fn check_own(ports: &[PortSpec]) -> Result<()> {
     Ok(())
 }
 
-/// Whether nobody else on the host has it.
+/// Returns whether the port is not bound by another process on the host.
 fn can_bind(port: &PortSpec) -> bool {
     let address =
         SocketAddr::new(port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port.published.unwrap_or(0));

@@ -1,6 +1,7 @@
 //! DNS names of standalone containers on other nodes. Pure.
 //!
-//! Those nodes choose the names, so a name that managers have given to a service or task is never taken from them (ADR 45).
+//! Those nodes choose the names themselves, so the names must never shadow one that the managers assigned to a service
+//! or task (ADR 45).
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ pub fn remote_containers(assigned: &Assignments) -> Vec<Attached> {
     assigned.neighbours.values().flatten().map(filtered).collect()
 }
 
-/// As the resolver compares names (RFC 4343).
+/// Normalizes a DNS name the way the resolver does before comparing names (RFC 4343).
 fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

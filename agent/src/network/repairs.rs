@@ -1,4 +1,4 @@
-//! What others change of the node's network, and Orca puts right: told to people, and counted.
+//! Logs and counts the repairs Orca makes after other programs change the node's network.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use net::plan::{Difference, Part};
 
 use crate::events::{Events, Kind};
 
-/// Repairs since the daemon began.
+/// Reports network repairs as events and counts them since the daemon started.
 pub struct Repairs {
     node: NodeId,
     events: Arc<Events>,
@@ -16,12 +16,11 @@ pub struct Repairs {
 }
 
 impl Repairs {
-    /// None yet.
     pub fn new(node: NodeId, events: Arc<Events>) -> Self {
         Self { node, events, counts: Mutex::default() }
     }
 
-    /// Tells of one, and counts it.
+    /// Logs a repair, emits an event for it and increments its counter.
     pub(super) fn note(&self, difference: &Difference) {
         tracing::warn!("the node's network was changed by others and is put right: {difference}");
         let more = [("part", difference.part.word().to_owned()), ("what", difference.to_string())];
@@ -29,13 +28,13 @@ impl Repairs {
         *self.counts.lock().unwrap_or_else(PoisonError::into_inner).entry(difference.part).or_default() += 1;
     }
 
-    /// Tells of what only people can put right.
+    /// Logs and emits an event for a problem that needs an administrator to fix it.
     pub(super) fn complain(&self, action: &str, what: String) {
         tracing::error!("{what}");
         self.events.record(Kind::Daemon, action, self.node.to_string(), &[("what", what)]);
     }
 
-    /// How many there were of each kind.
+    /// Returns the repair counters, one per kind of object.
     pub fn metric(&self) -> Metric {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let each = Part::ALL.map(|part| (part.word().to_owned(), counts.get(&part).copied().unwrap_or_default()));

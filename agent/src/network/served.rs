@@ -1,4 +1,4 @@
-//! A network as containers of this node are on it, whoever made it. Pure.
+//! A uniform view of local and swarm networks as containers on this node use them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,28 +8,25 @@ use net::plan::{Family, NetworkPlan, SubnetPlan};
 
 use crate::addresses;
 
-/// A network that containers of this node may be on.
+/// A local or swarm network that containers on this node can join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Served {
-    /// Which.
     pub id: NetworkId,
-    /// Its name.
     pub name: String,
-    /// Its subnets.
     pub subnets: Vec<IpSubnet>,
-    /// The parts whose addresses this node gives out.
+    /// The address blocks from which this node allocates.
     pub blocks: Vec<IpSubnet>,
-    /// The node's own address in each of them.
+    /// The node's gateway address in each subnet.
     pub gateways: Vec<IpAddr>,
-    /// Addresses that are not given out.
+    /// Addresses that are never allocated.
     pub reserved: BTreeSet<IpAddr>,
-    /// Addresses that services or nodes claim: given out to them alone.
+    /// Static addresses claimed by services or nodes, which are allocated only to their owners.
     pub fixed: Vec<IpAddr>,
-    /// No way out.
+    /// Whether the network has no external access.
     pub internal: bool,
-    /// Standalone containers may join.
+    /// Whether standalone containers may join.
     pub attachable: bool,
-    /// How its containers are linked.
+    /// The driver and its options.
     pub link: LinkOptions,
 }
 
@@ -82,19 +79,20 @@ impl From<&LocalNetwork> for Served {
     }
 }
 
-/// Options were checked when the network was made; a network of a later release may have others.
+/// Parses driver options, falling back to the defaults. They were validated at creation, but a newer release may have
+/// written options that this one does not support.
 fn link_options(driver: &str, options: &BTreeMap<String, String>) -> LinkOptions {
     LinkOptions::parse(driver, options).unwrap_or_default()
 }
 
 impl Served {
-    /// Its subnet of a family with what of its blocks lies in it.
+    /// Returns the network's subnet of `family` and the node's address blocks in it.
     pub fn side(&self, family: Family) -> Option<(IpSubnet, Vec<IpSubnet>)> {
         let subnet = *self.subnets.iter().find(|subnet| family.has(subnet))?;
         Some((subnet, self.blocks.iter().filter(|block| subnet.contains(block.network())).copied().collect()))
     }
 
-    /// As the node's plan has it; `None` if it has no subnet, or no block for this node.
+    /// Converts the network to its plan. Returns `None` if it has no subnet, or no address block for this node.
     pub fn plan(&self) -> Option<NetworkPlan> {
         let side = |subnet: &IpSubnet| {
             let gateway = *self.gateways.iter().find(|gateway| subnet.contains(**gateway))?;

@@ -103,7 +103,8 @@ pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
     }
 }
 
-/// Network 1 is open, network 2 internal; one standalone container on both, and the service's.
+/// Calls `f` with test inputs: network 1 (with external access), network 2 (internal), one standalone container and one
+/// service.
 pub(super) fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: impl Fn(&Inputs<'_>) -> T) -> T {
     let node = NodeId::from_random(1);
     let networks = [network(1, false), network(2, true)];
@@ -161,7 +162,8 @@ fn published_ports_lead_to_who_serves() {
 #[test]
 fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress), port(81, PublishMode::Host)]);
-    // A task here that drains, one there on a network that is not served here, besides an internal one.
+    // One local task is draining. Add a remote task on an internal network and on a network that this node does not
+    // have.
     let strange = NetworkId::from_random(7);
     let [internal, beside] = [2, 7].map(|n| backend(n, 2, 80, true).attachments.remove(0));
     endpoint.backends.push(Backend { attachments: vec![internal, beside], ..backend(7, 2, 80, true) });
@@ -186,7 +188,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
         data_path_port: Some(2378),
         ..Assignments::default()
     };
-    // Neither the managers' word that one runs nor the balancers' is waited for.
+    // Local tasks accept mesh traffic before the managers or the load balancers report them as running.
     let of_service = |last| Active { service: Some(ServiceId::from_random(1)), ..active("web", &[(1, last)]) };
     let active = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
     let look = |assigned: &Assignments| {
@@ -208,7 +210,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     assert!(mesh.crossing.away.values().all(|ports| *ports == [(Protocol::Tcp, 80, mesh.mesh.peers[0].zone)].into()));
     let here: Vec<_> = mesh.crossing.here.iter().map(|(address, _, port)| (*address, *port)).collect();
     assert_eq!(here, [(IpAddr::from(address(1, 65)), 80), (IpAddr::from(address(1, 67)), 80)]);
-    // Who drains at the other node is still reached by those who were led there.
+    // Existing connections still reach a task that is draining on another node.
     let mut drains = assigned.clone();
     drains
         .endpoints
@@ -219,7 +221,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     assert_eq!(backends(&plan, 80), Some(vec![]));
     assert_eq!(plan.mesh.unwrap().crossing.away.len(), 2);
     assert!(plan.running.contains(&address(1, 66).into()) && plan.draining.contains(&address(1, 66).into()));
-    // Of addresses that were given up with a node, those are lost that nobody has again.
+    // An address from a lost node counts as lost only if no running task has it again.
     let given_up = [66, 99].map(|last| address(1, last).into());
     drains.endpoints.values_mut().for_each(|endpoint| endpoint.lost = given_up.into());
     assert_eq!(look(&drains).lost, [address(1, 99).into()].into());
@@ -227,7 +229,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     let any = Some(std::net::Ipv6Addr::UNSPECIFIED.into());
     six.endpoints.values_mut().for_each(|endpoint| endpoint.ports[0].host_ip = any);
     assert_eq!(backends(&look(&six), 80), Some([65, 66].map(|last| address(1, last).into()).into()), "by netd");
-    // What is asked for by name: tasks of the node that a connection enters come first, clients stay, and are hidden.
+    // Explicit options: prefer local tasks, client affinity, and SNAT.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.balancing = model::Balancing { affinity: true, local_first: true };
         endpoint.ports[0].snat = true;
@@ -241,7 +243,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
         endpoint.backends[0].serves = false;
     }
     assert_eq!(look(&assigned).vips[0].backends, [address(1, 66)], "another node's where there is none");
-    // A port of the tasks' own nodes is on no other.
+    // A host-mode port is not published on nodes without a task.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends.retain(|backend| backend.node == other);
     }

@@ -1,4 +1,4 @@
-//! `attach`.
+//! The `Attach` RPC, which connects a client to a container's standard streams.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,17 +25,19 @@ use crate::logs::{self, Query, Text};
 use crate::shim_client::{self, Session, ShimClientError};
 use crate::{Error, Result, clock};
 
-/// Messages that wait for a slow client; with the shim's pieces of at most 128 KiB these are 4 MiB. Beyond that the container
-/// waits, as in Docker: what is written to an attached client is not lost.
+/// Number of messages buffered for a slow client. With shim chunks of up to 128 KiB this is 4 MiB. When the buffer is
+/// full the container blocks, as in Docker, so no output is lost.
 const AHEAD: usize = 32;
-/// How long the last message waits for the node to have noted the end, so that the client's next command finds it so.
+/// How long the final message waits for the node to record the exit, so that the client's next command sees the
+/// container as stopped.
 const SETTLING: Duration = Duration::from_secs(10);
 
-/// One client of one container.
+/// One client's attachment to a container.
 struct Attachment {
     containers: Containers,
     container: ContainerView,
-    /// The next end, watched from before the start, so that it isn't missed even if the container removes itself.
+    /// Resolves on the container's next exit. It is registered before the start, so the exit is not missed even if the
+    /// container is auto-removed.
     exit: BoxFuture<'static, Result<Waited>>,
     start: wire::AttachStart,
     inputs: Streaming<wire::AttachInput>,
@@ -67,7 +69,7 @@ pub async fn attach(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// The future is polled once, which makes it watch from now on.
+/// Returns a future for the container's next exit. The future is polled once so that it starts watching immediately.
 fn next_exit(containers: &Containers, id: ContainerId) -> Result<BoxFuture<'static, Result<Waited>>> {
     let containers = containers.clone();
     let mut exit: BoxFuture<'static, _> = Box::pin(async move { containers.wait(id, WaitCondition::NextExit).await });
@@ -78,11 +80,11 @@ fn next_exit(containers: &Containers, id: ContainerId) -> Result<BoxFuture<'stat
     }
 }
 
-/// Attaches; with `runs`, to a process that may show something on its terminal already. As in Docker another size for a moment has it draw
-/// that again.
+/// Attaches to the shim. If `is_running`, the process may already have drawn on its terminal, so the size is briefly
+/// changed to force a redraw, as in Docker.
 async fn open(bundle: &Path, start: &wire::AttachStart, runs: bool) -> Result<Session> {
     let mut session = shim_client::attach(bundle, start.stdin).await?;
-    // A size that no terminal has was refused before.
+    // An invalid size was already rejected.
     if let Some(size) = start.size.and_then(|size| terminal_size(size).ok()) {
         if runs {
             session.input.resize(TerminalSize { rows: size.rows.saturating_add(1), ..size }).await?;
@@ -105,8 +107,9 @@ impl Attachment {
         Ok(())
     }
 
-    /// Attaches between creation and start; output flows before the start is known to have worked. If it hasn't, the client
-    /// is told that instead, and what was attached ends because nobody receives.
+    /// Starts the container, attaching between its creation and its start. Output flows before the start is known to
+    /// have succeeded. If the start fails, the client gets that error instead, and the attachment ends because its
+    /// receiver is dropped.
     async fn serve_from_start(self) -> Result<()> {
         let (containers, id) = (self.containers.clone(), self.container.id);
         let waiting = Arc::new(Mutex::new(Some(self)));
@@ -120,7 +123,7 @@ impl Attachment {
         };
         containers.start_attached(id, hook).await?;
         match take(&waiting) {
-            // It ran already, and the hook was not called.
+            // The container was already running, so the hook was not called.
             Some(attachment) => attachment.serve_running().await,
             None => Ok(()),
         }
@@ -129,12 +132,12 @@ impl Attachment {
     async fn serve(self, session: Session) {
         let last = self.stream(session).await;
         if let Some((sender, last)) = last {
-            // The client may have gone.
+            // The client may have disconnected.
             let _ = sender.send(last).await;
         }
     }
 
-    /// What the client is told last; `None` if it has gone.
+    /// Streams input and output. Returns the final message for the client, or `None` if the client disconnected.
     async fn stream(self, mut session: Session) -> Option<(Sender, Result<wire::StreamOutput, Status>)> {
         let Self { containers, container, exit, start, inputs, sender } = self;
         if start.logs && is_kept(&container.spec.log) {
@@ -153,7 +156,7 @@ impl Attachment {
         start.size.into_iter().for_each(&resized);
         let noted = move |message| {
             Some(match read(message)? {
-                // Others may feed it later.
+                // Keep stdin open, because other clients may write to it later.
                 Input::CloseStdin if !ends_input => Input::Stdin(Default::default()),
                 Input::Signal(name) => {
                     of_signals.note_signal(id, &name);
@@ -172,7 +175,7 @@ impl Attachment {
         let settled = async {
             let waited = exit.await;
             if container.auto_remove {
-                // An error means that it is gone already.
+                // An error means that the container has already been removed.
                 let _ = containers.wait(container.id, WaitCondition::Removed).await;
             }
             waited
@@ -184,7 +187,7 @@ impl Attachment {
             }
             (End::Failed(status), _) => Err(status),
             (End::Exited(code), settled) => {
-                // The shim's word is enough when the node takes longer to note it.
+                // The shim's exit code is sufficient if the node is slow to record the exit.
                 let _ = settled.await;
                 Ok(output(Output::ExitCode(code.into())))
             }
@@ -198,8 +201,8 @@ impl Attachment {
     }
 }
 
-/// Sends what the log has so far. It has whole lines only, so of a line that is being written at this moment the client may
-/// see the second part alone.
+/// Sends the logs written so far. The log contains only complete lines, so the client may see only the second part of a
+/// line that is being written right now.
 async fn send_logs(path: PathBuf, sender: &Sender) -> Result<()> {
     let query = Query { until: Some(clock::wall()), ..Query::default() };
     let mut batches = logs::read(path, query, Text::default());

@@ -1,4 +1,4 @@
-//! Life and listing of containers.
+//! RPC handlers for the container lifecycle and for listing containers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,14 +24,14 @@ pub async fn create_container(
     let spec: ContainerSpec = spec.try_into()?;
     check_labels(&spec.labels)?;
     let request = CreateContainer {
-        // As in `inspect`, a slash may be before it.
+        // Accept a leading slash, as in the names that `inspect` shows.
         name: name.map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned()).filter(|name| !name.is_empty()),
         spec,
         network: network.map(TryInto::try_into).transpose()?.unwrap_or_default(),
         ports: ports.into_iter().map(TryInto::try_into).collect::<Result<_, api::Error>>()?,
         auto_remove,
         publish_all,
-        // Clients of earlier releases are taken to stay with what they start.
+        // Assume that clients of earlier releases attach to the containers they start.
         maker: maker.map_or(Maker { stdin: true, ..Maker::default() }, Into::into),
         task: None,
         contents: Contents { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },
@@ -139,7 +139,7 @@ pub async fn top_container(
     Ok(wire::TopContainerReply { titles: listing.titles, processes })
 }
 
-/// The newest first, as Docker lists them.
+/// Lists containers, newest first, as Docker does.
 pub async fn list_containers(
     service: &NodeService,
     request: wire::ListContainersRequest,
@@ -153,12 +153,12 @@ pub async fn list_containers(
     Ok(wire::ListContainersReply { containers })
 }
 
-/// Whether `docker ps` shows it without `--all`.
+/// Returns whether `docker ps` would show the container without `--all`.
 pub fn is_up(view: &ContainerView) -> bool {
     matches!(view.status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting)
 }
 
-/// Whether all `wanted` labels are there; an empty value fits any.
+/// Returns whether `labels` contains all `wanted` labels. An empty wanted value matches any value.
 pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key).is_some_and(|found| value.is_empty() || found == value))
 }
@@ -189,11 +189,11 @@ pub async fn inspect_container(
     found.pop().ok_or_else(|| Status::internal("the container was lost while it was measured"))
 }
 
-/// Links lead to containers by their ids, and people know them by their names.
+/// Replaces the container IDs in `--link` targets with container names for display.
 fn name_links(containers: &Containers, network: &mut NetworkMode) {
     let NetworkMode::Networks(specs) = network else { return };
     for linked in specs.iter_mut().flat_map(|spec| spec.links.values_mut()) {
-        // Those of a project name its services.
+        // Links in a Compose project refer to service names and are left unchanged.
         if let Ok(found) = containers.resolve(linked).and_then(|id| containers.get(id))
             && found.id.short() == *linked
         {
@@ -228,7 +228,7 @@ pub async fn resize_container(
     Ok(wire::ResizeContainerReply {})
 }
 
-/// Tells users that a container's terminal has another size.
+/// Emits a `resize` event for a container's terminal.
 pub fn tell_size(containers: &Containers, id: ContainerId, size: wire::TerminalSize) {
     containers.tell(id, "resize", &[("height", size.rows.to_string()), ("width", size.columns.to_string())]);
 }

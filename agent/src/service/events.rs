@@ -1,4 +1,4 @@
-//! `events`.
+//! The `Events` RPC, which streams past and live events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::clock;
 use crate::events::Happening;
 use crate::events::filter::Filters;
 
-/// Messages that wait for a slow client; beyond the events' own backlog it is told that it missed some.
+/// Number of messages buffered for a slow client. A client that also overruns the event backlog gets an error about
+/// missed events.
 const AHEAD: usize = 64;
 
 pub async fn events(service: &NodeService, request: wire::EventsRequest) -> Result<Outgoing<wire::Event>, Status> {
@@ -30,14 +31,14 @@ pub async fn events(service: &NodeService, request: wire::EventsRequest) -> Resu
             None => served.await,
         };
         if let Err(status) = ended {
-            // The client may have gone.
+            // The client may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
     });
     Ok(ReceiverStream::new(receiver))
 }
 
-/// The past takes no time; what has passed already leaves a moment for it.
+/// Returns the time left until `until`, but at least 200 ms so that past events can still be sent.
 fn time_until(until: Timestamp) -> Duration {
     until.since(clock::wall()).max(Duration::from_millis(200))
 }

@@ -1,4 +1,4 @@
-//! `exec`.
+//! The `Exec` RPC, which runs a process in a running container.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::Error;
 use crate::containers::Containers;
 use crate::shim_client::{self, Session, SessionOutput};
 
-/// Messages that wait for a slow client; beyond that the process waits.
+/// Number of messages buffered for a slow client. When the buffer is full, the process blocks.
 const AHEAD: usize = 8;
 
 pub async fn exec(
@@ -49,7 +49,7 @@ pub async fn exec(
     let (session, _) = shim_client::exec_with(&bundle, exec_request(start, &own)?, pipes).await.map_err(Error::from)?;
     noted.started();
     let (sender, receiver) = mpsc::channel(AHEAD);
-    // The channel is new and empty.
+    // This cannot fail, because the channel is new and empty.
     let _ = sender.try_send(Ok(output(Output::Started(true))));
     if detach {
         tokio::spawn(noted.unheard(session.output));
@@ -70,10 +70,10 @@ async fn serve(mut session: Session, tty: bool, inputs: Streaming<wire::ExecInpu
         End::Failed(status) => Err(status),
         End::ClientGone => {
             noted.tell("exec_detach", &[]);
-            // As in Docker the process goes on, at the end of its input.
+            // As in Docker, the process keeps running and sees end of file on stdin.
             let end_input = async {
                 if let (Ok(mut input), false) = (feeder.await, tty) {
-                    // It may have ended.
+                    // The process may already have exited.
                     let _ = input.close_stdin().await;
                 }
             };
@@ -82,11 +82,11 @@ async fn serve(mut session: Session, tty: bool, inputs: Streaming<wire::ExecInpu
         }
     };
     feeder.abort();
-    // The client may have gone.
+    // The client may have disconnected.
     let _ = sender.send(last).await;
 }
 
-/// The processes whose end somebody waits for: their ids, by container.
+/// The execs whose exit is being awaited, as pairs of container ID and exec ID.
 #[derive(Debug, Default)]
 pub struct Execs(Mutex<BTreeSet<(ContainerId, String)>>);
 
@@ -95,13 +95,13 @@ impl Execs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those in a container.
+    /// Returns the IDs of the active execs in a container.
     pub fn of(&self, container: ContainerId) -> Vec<String> {
         self.all().iter().filter(|(of, _)| *of == container).map(|(_, id)| id.clone()).collect()
     }
 }
 
-/// What users are told of one process.
+/// Emits the events of one exec and lists it as active until dropped.
 struct Noted {
     containers: Containers,
     execs: Arc<Execs>,
@@ -139,7 +139,7 @@ impl Noted {
         self.tell("exec_die", &[("exitCode", code.to_string())]);
     }
 
-    /// Stays with a process that nobody listens to, to tell of its end.
+    /// Discards the output of a detached process and emits an event when it exits.
     async fn unheard(self, mut output: SessionOutput) {
         if let Ok((code, _)) = output.collect(0).await {
             self.ended(code);
@@ -157,15 +157,15 @@ fn read(message: wire::ExecInput) -> Option<Input> {
     }
 }
 
-/// The variables that the container's own process was given; none where they cannot be read.
+/// Returns the environment of the container's main process, or an empty list if it cannot be read.
 async fn environment(bundle: &Path) -> Vec<String> {
     let config = tokio::fs::read(bundle.join(CONFIG_FILE)).await.ok();
     let config = config.and_then(|bytes| serde_json::from_slice::<Spec>(&bytes).ok());
     config.and_then(|config| config.process().as_ref()?.env().clone()).unwrap_or_default()
 }
 
-/// What isn't said (environment, user, directory) is as the container has it, which the shim knows. `own`: its variables, of which a
-/// terminal's type goes before the usual one.
+/// Builds the shim's exec request. The shim takes any unspecified environment, user or working directory from the
+/// container. If the container's environment `own` sets `TERM`, it takes precedence over the default `xterm`.
 fn exec_request(start: wire::ExecStart, own: &[String]) -> Result<ExecRequest, Status> {
     let wire::ExecStart {
         container: _,
@@ -229,7 +229,7 @@ mod tests {
         let with_terminal = || wire::ExecStart { tty: true, size, detach: true, stdin: true, ..start(&["sh"]) };
         let request = exec_request(with_terminal(), &["TERMINFO=/usr/share/terminfo".into()]).unwrap();
         assert_eq!(request.env, ["TERM=xterm"]);
-        // The container's own is meant.
+        // The container's own `TERM` is not overridden.
         let own = ["TERM=screen-256color".to_owned()];
         assert_eq!(exec_request(with_terminal(), &own).unwrap().env, Vec::<String>::new());
         assert_eq!(request.terminal_size.unwrap().cols, 80);

@@ -1,4 +1,4 @@
-//! `orca.files.v1.Files`: a container's files.
+//! The `orca.files.v1.Files` service, which reads and writes a container's files.
 
 use api::files as wire;
 use api::files::files_server::Files;
@@ -18,11 +18,12 @@ use crate::files::path::{archive_name, clean};
 use crate::files::{Answer, Output, Process, Stat, Task};
 use crate::{Error, Result, bundle, clock};
 
-/// Chunks that wait for a slow client; the process that makes them waits then.
+/// Number of chunks buffered for a slow client. When the buffer is full, the helper process blocks.
 const AHEAD: usize = 4;
-/// Bytes of paths that one copy removes: the order to the process that does it has a limit.
+/// Maximum total length in bytes of the paths that one copy may remove. The request to the helper process has a size
+/// limit.
 const REMOVE_MAX: usize = 128 << 10;
-/// Changes in one message.
+/// Maximum number of filesystem changes per message.
 const BATCH: usize = 500;
 
 #[tonic::async_trait]
@@ -62,7 +63,7 @@ impl Files for NodeService {
         let (sender, receiver) = mpsc::channel(AHEAD);
         let reply = |part| wire::CopyFromReply { part: Some(part) };
         let first = reply(Part::Stat(path_stat(name, stat)));
-        // There is room for it.
+        // The channel is empty, so this does not block.
         let _ = sender.send(Ok(first)).await;
         self.containers().tell(id, "archive-path", &[]);
         tokio::spawn(pump(task, sender, move |chunk| reply(Part::Chunk(chunk))));
@@ -144,7 +145,7 @@ impl Files for NodeService {
             created_by: record.args.join(" "),
             now: clock::wall().0.div_euclid(1_000_000_000),
         };
-        // What is wrong with the instructions is said before the container is frozen.
+        // Validate the instructions before freezing the container.
         let mut trial: RunConfig = options.config.clone();
         options
             .changes
@@ -172,7 +173,7 @@ impl NodeService {
         let layer = Upload::of_task(task, failed);
         let images = self.containers().images().clone();
         let made = blocking("making an image", move || Ok(images.commit(&parent, layer, options)?)).await;
-        // What went wrong with the container's files says more than that the layer broke off.
+        // The error from reading the container's files is more informative than the resulting truncated layer.
         match (made, failure.await) {
             (Err(_), Ok(error)) => Err(error),
             (made, _) => made,
@@ -184,7 +185,7 @@ fn path_stat(name: Vec<u8>, Stat { size, mode, modified, target }: Stat) -> wire
     wire::PathStat { name, size, mode, modified, link_target: target }
 }
 
-/// Passes on what a process writes, and at the end whether that was all.
+/// Streams the helper process's output to the client, followed by an error if the process failed.
 async fn pump<T>(mut task: FileTask, sender: mpsc::Sender<Result<T, Status>>, wrap: impl Fn(Vec<u8>) -> T) {
     while let Some(chunk) = task.output.chunk().await {
         if sender.send(Ok(wrap(chunk))).await.is_err() {
@@ -197,7 +198,7 @@ async fn pump<T>(mut task: FileTask, sender: mpsc::Sender<Result<T, Status>>, wr
 
 async fn finish<T>(process: Process, sender: &mpsc::Sender<Result<T, Status>>) {
     if let Err(error) = process.end().await {
-        // The client may have gone.
+        // The client may have disconnected.
         let _ = sender.send(Err(error.into())).await;
     }
 }
@@ -231,7 +232,8 @@ async fn next_changes(output: &mut Output) -> Vec<wire::Change> {
     changes
 }
 
-/// Sends a client's archive to a process. A client that breaks off is no end of the archive: the process must not see one.
+/// Streams a client's archive to the helper process. If the client disconnects, the process must not treat that as the
+/// end of the archive.
 async fn send(process: &mut Process, stream: &mut Streaming<wire::CopyToRequest>) -> Result<(), Status> {
     use wire::copy_to_request::Part;
     let Some(mut input) = process.input() else { return Ok(()) };
@@ -240,7 +242,7 @@ async fn send(process: &mut Process, stream: &mut Streaming<wire::CopyToRequest>
             return Err(Status::invalid_argument("after the first message only chunks may come"));
         };
         if input.write_all(&chunk).await.is_err() {
-            // It has ended before its time, and says why.
+            // The process exited early and will report its own error.
             return Ok(());
         }
     }

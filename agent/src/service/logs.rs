@@ -1,4 +1,4 @@
-//! `logs`.
+//! RPCs that stream a container's logs.
 
 use api::node as wire;
 use model::{ContainerId, Timestamp};
@@ -14,18 +14,18 @@ use crate::containers::Containers;
 use crate::logs::{self, Collect, Query, Record, Records, Text};
 use crate::{Error, Result};
 
-/// Messages that wait for a slow client.
+/// Number of single-line messages buffered for a slow client.
 const AHEAD: usize = 256;
-/// As many of the larger ones.
+/// Number of batched messages buffered for a slow client.
 const BATCHES_AHEAD: usize = 4;
 
-/// One message a line, as clients of before [`read_logs`] ask for it.
+/// Streams logs with one line per message, for clients that predate [`read_logs`].
 pub async fn logs(service: &NodeService, request: wire::LogsRequest) -> Result<Outgoing<wire::LogRecord>, Status> {
     let messages = |records: Vec<Record>| records.into_iter().map(view::log_record).collect();
     Ok(forward(open(service, &request, Records::default())?, AHEAD, messages))
 }
 
-/// Many lines a message, ready to be shown.
+/// Streams logs in batches of lines that are already formatted for display.
 pub async fn read_logs(service: &NodeService, request: wire::LogsRequest) -> Result<Outgoing<wire::LogBatch>, Status> {
     let collect = Text::new(request.timestamps, request.details);
     Ok(forward(open(service, &request, collect)?, BATCHES_AHEAD, |runs| vec![view::log_batch(runs)]))
@@ -59,7 +59,7 @@ fn open<C: Collect>(
     })
 }
 
-/// Turns batches into messages.
+/// Converts log batches to messages and streams them to the client.
 fn forward<B: Send + 'static, T: Send + 'static>(
     mut batches: mpsc::Receiver<Result<B>>,
     ahead: usize,
@@ -82,14 +82,14 @@ fn forward<B: Send + 'static, T: Send + 'static>(
     ReceiverStream::new(receiver)
 }
 
-/// When the container neither runs nor is about to run again.
+/// Returns a future that resolves when the container is neither running nor about to restart.
 pub fn ended(containers: &Containers, id: ContainerId) -> impl Future<Output = ()> + Send + 'static {
     let mut events = containers.subscribe();
     let containers = containers.clone();
     async move {
         while containers.get(id).is_ok_and(|container| is_up(&container)) {
             match events.recv().await {
-                // Missed events don't matter: the container itself is looked at.
+                // Missed events do not matter, because the loop checks the container's state directly.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             }

@@ -1,9 +1,12 @@
-//! `orca.node.v1.Node` and `orca.network.v1.Networks`: what clients ask of this node.
+//! The node's gRPC services, including `orca.node.v1.Node` and `orca.network.v1.Networks`.
 //!
-//! - [`containers`]: life and listing · [`logs`], [`attach`], [`exec`]: streams, over [`session`]
-//! - [`files`]: `orca.files.v1.Files`, over [`crate::files`]
-//! - [`build`]: Dockerfiles carried out · [`images`] and [`upload`] · [`volumes`], [`networks`] · [`usage`] · [`node`], [`preflight`], [`reset`]: the node as a whole
-//! - [`status`]: failures as gRPC statuses · [`view`]: what the agent knows as messages, both pure
+//! - [`containers`]: container lifecycle and listing.
+//! - [`logs`], [`attach`], [`exec`]: streams, built on [`session`].
+//! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
+//! - [`build`]: the Dockerfile builder.
+//! - [`images`], [`upload`], [`volumes`], [`networks`], [`usage`]: images, volumes, networks and disk usage.
+//! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
+//! - [`status`], [`view`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
 mod attach;
 mod build;
@@ -46,29 +49,29 @@ use crate::bypass::Desk;
 use crate::containers::Containers;
 use crate::network::Networks;
 
-/// A server stream. Its channel is bounded, so a client that doesn't read is waited for.
+/// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 type Outgoing<T> = ReceiverStream<Result<T, Status>>;
-/// What an rpc returns.
+/// The result of an RPC handler.
 type Reply<T> = Result<Response<T>, Status>;
 
-/// What the service works with.
+/// The dependencies of [`NodeService`].
 #[derive(Clone)]
 pub struct NodeParts {
-    /// The node's containers, and through them its images and volumes.
+    /// The container manager, which also gives access to images and volumes.
     pub containers: Containers,
-    /// Its networks, which know what services publish, and go at a reset.
+    /// The network controller. It has the ports that services publish and is torn down on reset.
     pub networks: Arc<Networks>,
-    /// Its id.
+    /// The node's current ID.
     pub id: crate::session::CurrentId,
-    /// What it says of itself.
+    /// The description that the node reports about itself.
     pub description: NodeDescription,
-    /// Where it keeps everything.
+    /// The daemon's data directory.
     pub data_dir: PathBuf,
-    /// Notified when a reset is done: the daemon ends then.
+    /// Notified when a reset completes, which makes the daemon exit.
     pub shutdown: Arc<Notify>,
 }
 
-/// The server.
+/// The implementation of the `orca.node.v1.Node` gRPC service.
 #[derive(Clone)]
 pub struct NodeService {
     parts: Arc<NodeParts>,
@@ -77,22 +80,21 @@ pub struct NodeService {
 }
 
 impl NodeService {
-    /// A server over these parts.
     pub fn new(parts: NodeParts) -> Self {
         Self { parts: Arc::new(parts), execs: Arc::default(), desk: Arc::default() }
     }
 
-    /// Where clients of this machine get pipes for their execs.
+    /// Returns the broker from which local clients get pipes for their execs.
     pub fn desk(&self) -> Arc<Desk> {
         self.desk.clone()
     }
 
-    /// As what tonic routes to, with the message bound that clients have too.
+    /// Wraps the service in a tonic server with the same message size limit as clients use.
     pub fn into_server(self) -> NodeServer<Self> {
         NodeServer::new(self).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
-    /// The part of it that is `orca.files.v1.Files`.
+    /// Returns a tonic server for `orca.files.v1.Files`.
     pub fn files_server(&self) -> FilesServer<Self> {
         FilesServer::new(self.clone()).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
@@ -101,13 +103,13 @@ impl NodeService {
         &self.parts.containers
     }
 
-    /// The container that a name, an id or the beginning of an id means.
+    /// Resolves a container name, ID or ID prefix.
     fn resolve(&self, text: &str) -> Result<ContainerId, Status> {
         Ok(self.containers().resolve(text)?)
     }
 }
 
-/// Runs work that waits for disks on a thread that may wait.
+/// Runs blocking disk I/O on the blocking thread pool. `what` describes the work in the error if the thread fails.
 async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> crate::Result<T> + Send + 'static,
@@ -115,7 +117,7 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
 }
 
-/// A terminal's size as the shim has it.
+/// Converts a terminal size to the shim's type.
 fn terminal_size(size: wire::TerminalSize) -> Result<model::shim::TerminalSize, Status> {
     let fit = |value: u32| {
         u16::try_from(value)
@@ -124,7 +126,7 @@ fn terminal_size(size: wire::TerminalSize) -> Result<model::shim::TerminalSize, 
     Ok(model::shim::TerminalSize { rows: fit(size.rows)?, cols: fit(size.columns)? })
 }
 
-/// Writes methods that hand the message over to a function of the same name in a module of this room.
+/// Implements each RPC by calling the function of the same name in the given submodule.
 macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! `orca.network.v1.Networks`: what clients ask of this node about its networks.
+//! The `orca.network.v1.Networks` service, which manages this node's networks.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::network::{CreateNetwork, Examination, Finding, NetworkView, ipam};
 use crate::{Error, Kind, events};
 
 impl NodeService {
-    /// The part that answers about networks.
+    /// Returns a tonic server for `orca.network.v1.Networks`.
     pub fn networks_server(&self) -> NetworksServer<Self> {
         NetworksServer::new(self.clone()).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
@@ -49,10 +49,10 @@ fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: 
     texts.iter().map(parse).collect()
 }
 
-/// What a request to make a network asks for.
+/// Parses a request to create a network.
 ///
 /// # Errors
-/// What of it cannot be read.
+/// Returns `InvalidArgument` if a subnet, range or address is malformed.
 pub fn create_request(request: wire::CreateRequest) -> Result<CreateNetwork, Status> {
     let wire::CreateRequest {
         name,
@@ -90,7 +90,7 @@ fn fits(labels: &BTreeMap<String, String>, filter: &wire::LabelFilter) -> bool {
     has != filter.negate
 }
 
-/// Whether a request to remove unused networks means one that was made then, and has these labels.
+/// Returns whether a network with this creation time and these labels matches a prune request's filters.
 pub fn prunes(request: &wire::PruneRequest, made: Timestamp, labels: &BTreeMap<String, String>) -> bool {
     let wire::PruneRequest { until, labels: filters } = request;
     until.is_none_or(|until| made < Timestamp(until)) && filters.iter().all(|filter| fits(labels, filter))

@@ -1,4 +1,4 @@
-//! The node as a whole.
+//! The `GetNode` RPC, which describes the node.
 
 use std::path::PathBuf;
 
@@ -41,7 +41,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     })
 }
 
-/// What confines containers that don't say, in Docker's words.
+/// Returns the default security options for containers, in the format of `docker info`.
 fn security_options(host: &Host) -> Vec<String> {
     let options = [
         (host.default_profile, "name=apparmor"),
@@ -53,7 +53,7 @@ fn security_options(host: &Host) -> Vec<String> {
     options.into_iter().filter(|(active, _)| *active).map(|(_, name)| name.to_owned()).collect()
 }
 
-/// What a distribution calls itself (os-release(5)).
+/// Extracts the distribution's name from the contents of os-release(5).
 fn pretty_name(text: &str) -> String {
     let name = text.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
     name.unwrap_or_default().trim_matches(['"', '\'']).to_owned()

@@ -1,4 +1,4 @@
-//! `preflight`: what would keep services from running here. Looks, and changes nothing.
+//! The `Preflight` RPC: a read-only check for problems that would prevent services from running on this node.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -16,9 +16,9 @@ use crate::cgroup::reservation;
 use crate::containers::mount_warnings;
 use crate::network::plan::ports_clash;
 
-/// Ports that somebody of this node publishes.
+/// The ports that one service or container publishes on this node.
 struct Published {
-    /// Service or container.
+    /// The name of the service or container.
     holder: String,
     ports: Vec<PortSpec>,
 }
@@ -52,7 +52,8 @@ fn published(service: &NodeService) -> Vec<Published> {
     services.chain(standalone.map(|view| Published { holder: view.name, ports: view.ports })).collect()
 }
 
-/// What the user should know of services that can run all the same; `network` is of those that have addresses.
+/// Returns warnings about services that can still run. The `network` warnings are included only if a service is
+/// attached to a network.
 fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
     let mut found = Vec::new();
     if specs.iter().any(|spec| matches!(spec.network, NetworkMode::Networks(_))) {
@@ -68,7 +69,7 @@ fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
     found
 }
 
-/// Each problem once, in the order of the services.
+/// Returns the problems that prevent the services from running, without duplicates and in service order.
 fn problems(specs: &[ServiceSpec], store: &Store, published: &[Published]) -> Vec<String> {
     let (own, others): (Vec<_>, Vec<_>) =
         published.iter().partition(|published| specs.iter().any(|spec| spec.name == published.holder));
@@ -108,9 +109,10 @@ fn bind_problems(spec: &ContainerSpec) -> impl Iterator<Item = String> {
     })
 }
 
-/// Files to be bound that are not there: as with Docker directories take their place, which is not what anybody wants.
+/// Warns about bind mount sources that look like files but do not exist. As in Docker, a directory is created in their
+/// place, which is almost never intended.
 fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
-    // `conf.d` is none.
+    // A name such as `conf.d` is a directory.
     let is_file = |path: &str| Path::new(path).extension().is_some_and(|extension| extension != "d");
     let binds = specs.iter().flat_map(|spec| spec.container.mounts.iter().map(move |mount| (spec.key(), mount)));
     let files = binds.filter_map(|(service, mount)| match &mount.source {
@@ -140,7 +142,8 @@ fn path_problem(what: &str, path: &str) -> Option<String> {
     }
 }
 
-/// A port that one of the services publishes already stays theirs.
+/// Returns why `port` cannot be published, if there is a conflict. A port that one of the checked services already
+/// publishes is not a conflict.
 fn port_problem(port: &PortSpec, own: &[&Published], others: &[&Published]) -> Option<String> {
     let number = port.published?;
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
@@ -160,10 +163,11 @@ fn port_problem(port: &PortSpec, own: &[&Published], others: &[&Published]) -> O
     }
 }
 
-/// How long a port that has just been given up may still be held: until netd has the next table.
+/// How long a released port may stay bound, until netd receives its next update.
 const RELEASE: Duration = Duration::from_secs(1);
 
-/// Tries again for a moment: after `down`, a port is free a little later than the service is gone.
+/// Tries to bind a port, retrying briefly. After `down`, the port is released slightly later than the service is
+/// removed.
 fn bind_patiently(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
     let begin = std::time::Instant::now();
     loop {
@@ -176,7 +180,7 @@ fn bind_patiently(address: SocketAddr, protocol: Protocol) -> std::io::Result<()
     }
 }
 
-/// Binds for a moment; listening tells also of sockets that share their port.
+/// Binds the port and releases it immediately. Listening also detects sockets that share their port.
 fn try_bind(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
     match protocol {
         Protocol::Tcp => TcpListener::bind(address).map(drop),

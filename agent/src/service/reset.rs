@@ -1,4 +1,4 @@
-//! `reset`: the node as it was before its first container.
+//! The `Reset` RPC, which returns the node to its initial state.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,13 @@ use tonic::Status;
 use super::{NodeService, blocking};
 use crate::containers::Containers;
 
-/// Containers first, because they hold the rest. What can't be removed is named, and the rest goes nevertheless.
+/// Removes all containers, networks, volumes and images, then shuts down the daemon. Containers are removed first
+/// because they use the rest. Anything that cannot be removed is reported and does not stop the reset.
 pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetReply, Status> {
     let parts = service.parts.clone();
-    // A client that goes away must not leave the node half reset.
+    // Run in a separate task, so that a client disconnect cannot leave the node half reset.
     let work = tokio::spawn(async move {
-        // What managers still want would be made again.
+        // Stop accepting new containers, or the managers' tasks would be recreated.
         parts.containers.close();
         let mut left_behind = remove_containers(&parts.containers).await;
         let forgotten = parts.containers.prune_networks(|_| true).await;
@@ -33,7 +34,7 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
 async fn remove_containers(containers: &Containers) -> Vec<String> {
     let remove = |id: ContainerId, name: String| async move {
         let error = containers.remove(id, true, true).await.err()?;
-        // It may have removed itself meanwhile.
+        // The container may have been auto-removed in the meantime.
         containers.get(id).ok()?;
         Some(format!("container {name}: {error}"))
     };

@@ -1,4 +1,4 @@
-//! Between a client's stream and a shim's: bytes both ways, bounded both ways.
+//! Copies standard I/O between a client's gRPC stream and a shim session, with bounded buffering in both directions.
 
 use api::node as wire;
 use api::node::stream_output::Output;
@@ -10,41 +10,41 @@ use super::terminal_size;
 use crate::shim_client::{Event, SessionInput, SessionOutput};
 use crate::{Error, signal};
 
-/// Where messages for the client go.
+/// The sender for output messages to the client.
 pub type Sender = mpsc::Sender<Result<wire::StreamOutput, Status>>;
 
-/// What a client sends after its first message.
+/// A client message after the initial start message.
 #[derive(Debug)]
 pub enum Input {
     /// Bytes for standard input.
     Stdin(bytes::Bytes),
-    /// Standard input has ended.
+    /// End of standard input.
     CloseStdin,
-    /// The terminal has a new size.
+    /// A new terminal size.
     Resize(wire::TerminalSize),
-    /// A signal by name.
+    /// A signal to send to the process, by name.
     Signal(String),
 }
 
-/// How the output of a session ended.
+/// The reason a session's output ended.
 #[derive(Debug)]
 pub enum End {
-    /// The process ended with this code and all its output was handed over.
+    /// The process exited with this code, and all its output was delivered.
     Exited(u8),
     /// The shim closed the connection.
     Closed,
-    /// The client has gone.
+    /// The client disconnected.
     ClientGone,
-    /// The client was cut off, with the reason.
+    /// The stream failed with this status.
     Failed(Status),
 }
 
-/// One message.
+/// Wraps output in a stream message.
 pub fn output(output: Output) -> wire::StreamOutput {
     wire::StreamOutput { output: Some(output) }
 }
 
-/// Hands output over until it ends. A client that doesn't read is waited for, which the process feels.
+/// Forwards output to the client until it ends. A slow client applies backpressure to the process.
 pub async fn pump_output(session: &mut SessionOutput, sender: &Sender) -> End {
     loop {
         let event = tokio::select! {
@@ -60,7 +60,7 @@ pub async fn pump_output(session: &mut SessionOutput, sender: &Sender) -> End {
                     format!("the client read too slowly and was cut off: {reason}; `orca logs` has all of it");
                 return End::Failed(Status::data_loss(message));
             }
-            // A size or a signal that came too late, or for no terminal: as in Docker no reason to end.
+            // A resize or signal arrived too late, or there is no terminal. As in Docker, this does not end the stream.
             Ok(Some(Event::Refused(failure))) => {
                 tracing::debug!(reason = failure.message, "the shim refused an input of a stream");
                 continue;
@@ -74,10 +74,10 @@ pub async fn pump_output(session: &mut SessionOutput, sender: &Sender) -> End {
     }
 }
 
-/// Hands a client's input to the process until the client or the process has had enough.
+/// Forwards a client's input to the process until the client closes its stream or the process exits.
 ///
 /// # Errors
-/// What is wrong with a message.
+/// Fails if the stream breaks or a message is invalid.
 pub async fn pump_input<T>(
     mut client: Streaming<T>,
     session: &mut SessionInput,
@@ -93,15 +93,15 @@ pub async fn pump_input<T>(
             Input::Signal(name) => session.kill(signal::parse(&name)?).await,
         };
         if sent.is_err() {
-            // The process has ended; its exit comes with the output.
+            // The process has exited. Its exit code arrives on the output stream.
             break;
         }
     }
     Ok(())
 }
 
-/// Feeds a process while it runs; what is wrong with the input ends the stream with that reason. Gives the input back when the client
-/// has no more.
+/// Spawns a task that forwards a client's input to the process. Invalid input ends the stream with an error. The task
+/// returns the session's input half when the client's stream ends.
 pub fn spawn_input<T: Send + 'static>(
     client: Streaming<T>,
     mut session: SessionInput,
@@ -110,7 +110,7 @@ pub fn spawn_input<T: Send + 'static>(
 ) -> JoinHandle<SessionInput> {
     let feeder = async move {
         match pump_input(client, &mut session, read).await {
-            // Cancelled: the client has gone, which the output notices.
+            // `Cancelled` means that the client disconnected, which the output side handles.
             Ok(()) => {}
             Err(status) if status.code() == tonic::Code::Cancelled => {}
             Err(status) => drop(sender.send(Err(status)).await),
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::shim_client::{self, Session};
 
-    /// A session with a shim played by `play`, which gets the stream when the client has attached.
+    /// Opens a session with a fake shim. `play` acts as the shim and receives the stream once the client has attached.
     async fn session<F: Future<Output = ()> + Send + 'static>(
         play: impl FnOnce(UnixStream) -> F + Send + 'static,
     ) -> (tempfile::TempDir, Session) {
@@ -157,7 +157,7 @@ mod tests {
     async fn send(stream: &mut UnixStream, kind: Kind, payload: &[u8]) {
         let mut bytes = Vec::new();
         frame::encode(kind, payload, &mut bytes).unwrap();
-        // A client that has gone is what some of the tests are about.
+        // Some tests disconnect the client on purpose.
         let _ = stream.write_all(&bytes).await;
     }
 

@@ -1,4 +1,4 @@
-//! `stats`: what containers use, once a second.
+//! The `Stats` RPC, which reports container resource usage once per second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::{NodeService, Outgoing, blocking};
 use crate::containers::Containers;
 use crate::stats::{HostSample, Reader, Sample};
 
-/// Docker's.
+/// The sampling interval, the same as Docker's.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Counters of an earlier moment, to which the next are compared.
+/// The previous sample's CPU counters, from which usage is computed.
 #[derive(Debug, Default)]
 struct Before {
     host: HostSample,
@@ -32,7 +32,7 @@ pub async fn stats(service: &NodeService, request: wire::StatsRequest) -> Result
     tokio::spawn(async move {
         let done = serve(&containers, &request, &sender).await;
         if let Err(status) = done {
-            // The client may have gone.
+            // The client may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
     });
@@ -57,14 +57,15 @@ async fn serve(
         let (own, state) = (containers.clone(), (before, reader));
         let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, state))).await?;
         (before, reader) = state;
-        // The first moment has nothing to be compared with.
+        // The first sample is not sent, because there is no previous one to compare it with.
         if !std::mem::take(&mut first) && (sender.send(Ok(reply)).await.is_err() || request.once) {
             return Ok(());
         }
     }
 }
 
-/// The containers asked for, as far as there are any still; none asked for: those that run, or all.
+/// Returns the requested containers that still exist. If none were requested, returns the running containers, or all
+/// containers if `all` is set.
 fn wanted(containers: &Containers, request: &wire::StatsRequest) -> Vec<ContainerId> {
     if request.containers.is_empty() {
         return containers.ids(request.all);

@@ -1,4 +1,4 @@
-//! Failures as gRPC statuses: a code that a program can act on, a message for the person. Pure.
+//! Converts agent errors to gRPC statuses, with a code for programs and a message for users. Pure.
 
 use model::shim::ErrorClass;
 use tonic::{Code, Status};
@@ -6,8 +6,8 @@ use tonic::{Code, Status};
 use crate::shim_client::ShimClientError;
 use crate::{Error, Kind};
 
-/// Key of the metadata that carries the exit code with which a command line tool ends after a failed start: 125, 126 or 127
-/// (docker run, "Exit status").
+/// Metadata key for the exit code that the CLI should use after a failed start: 125, 126 or 127 (docker run, "Exit
+/// status").
 pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 
 impl From<Error> for Status {
@@ -56,7 +56,7 @@ fn registry_code(error: &image::registry::Error) -> Code {
         E::PullDenied { .. } | E::PushDenied { .. } => Code::PermissionDenied,
         E::Login { .. } => Code::Unauthenticated,
         E::Setting { .. } => Code::InvalidArgument,
-        // Not Unavailable: that would say that the daemon is.
+        // Avoid `Unavailable`, which would mean that the daemon itself is unavailable.
         _ => Code::Internal,
     }
 }
@@ -72,7 +72,7 @@ fn class_code(class: ErrorClass) -> Code {
     }
 }
 
-/// Docker's exit code of a tool that met this failure; `None` if the failure says nothing about a command.
+/// Returns the exit code that Docker's CLI uses for this error, or `None` if the error is not about running a command.
 fn exit_code(error: &Error) -> Option<i32> {
     match error {
         Error::Start { code, .. } => Some(*code),

@@ -1,4 +1,4 @@
-//! Chunks of a client's stream as a [`Read`] for a thread that may wait.
+//! Adapts a stream of chunks to [`Read`] for use on a blocking thread.
 
 use std::io::{self, Read};
 
@@ -8,10 +8,10 @@ use tonic::{Status, Streaming};
 use crate::Error;
 use crate::containers::FileTask;
 
-/// Chunks that wait for the disk; the client waits then.
+/// Number of chunks buffered while waiting for the disk. When the buffer is full, the client blocks.
 const AHEAD: usize = 4;
 
-/// What the client sends, to be read on a blocking thread.
+/// A blocking reader of uploaded data.
 pub struct Upload {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     current: Vec<u8>,
@@ -19,8 +19,8 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// Reads `stream`, whose messages hold chunks as `chunk` finds them, until its end. A stream that breaks, or has another
-    /// message in it, is an error to the reader and not an end. Ends early when the reader is dropped.
+    /// Creates a reader of a client's stream, using `chunk` to extract the data from each message. A broken stream or
+    /// an unexpected message is a read error, not end of file. Dropping the reader stops the transfer.
     pub fn of<T: Send + 'static>(
         mut stream: Streaming<T>,
         chunk: impl Fn(T) -> Option<Vec<u8>> + Send + 'static,
@@ -42,8 +42,8 @@ impl Upload {
         upload
     }
 
-    /// Reads what a task on a container's files writes. Its end is the end only if the task says that it went well; else it is
-    /// the task's error, told also to `failure`.
+    /// Creates a reader of a file helper's output. The reader sees end of file only if the helper succeeds. Otherwise
+    /// it gets the helper's error, which is also sent to `failure`.
     pub fn of_task(mut task: FileTask, failure: oneshot::Sender<Error>) -> Self {
         let (sender, upload) = Self::channel();
         tokio::spawn(async move {
@@ -54,7 +54,7 @@ impl Upload {
             }
             if let Err(error) = task.process.end().await {
                 let told = io::Error::other(error.to_string());
-                // The reader may have given up already.
+                // The reader may already have been dropped.
                 let _ = failure.send(error);
                 let _ = sender.send(Err(told)).await;
             }
@@ -62,7 +62,7 @@ impl Upload {
         upload
     }
 
-    /// What is sent to the one is read from the other; when the sender is dropped that is the end.
+    /// Returns a sender and a reader of the sent chunks. Dropping the sender signals end of file.
     pub fn channel() -> (mpsc::Sender<io::Result<Vec<u8>>>, Self) {
         let (sender, chunks) = mpsc::channel(AHEAD);
         (sender, Self { chunks, current: Vec::new(), taken: 0 })
@@ -79,7 +79,7 @@ fn broken(status: &Status) -> io::Error {
 
 impl Read for Upload {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An empty chunk is no end.
+        // An empty chunk does not mean end of file.
         while self.taken == self.current.len() {
             let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
             self.current = chunk?;

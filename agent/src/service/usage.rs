@@ -1,4 +1,4 @@
-//! How much disk containers use.
+//! Measures the disk usage of containers.
 
 use api::node as wire;
 use image::tree::bytes;
@@ -6,7 +6,7 @@ use tonic::Status;
 
 use super::{NodeService, blocking};
 
-/// Adds to containers how much they have written, and how large they are with their images.
+/// Fills in each container's writable layer size and its total size including the image.
 pub async fn measure(
     service: &NodeService,
     mut containers: Vec<wire::Container>,

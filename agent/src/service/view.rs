@@ -1,4 +1,4 @@
-//! What the agent knows, as messages. Pure.
+//! Converts agent state to protobuf messages. Pure.
 
 use api::node as wire;
 use model::Timestamp;
@@ -8,7 +8,6 @@ use crate::containers::{AttachmentView, ContainerView, MountView, TaskRef};
 use crate::health::Probe;
 use crate::logs::{Record, Run};
 
-/// A container.
 pub fn container(view: ContainerView) -> wire::Container {
     let ContainerView {
         id,
@@ -96,12 +95,10 @@ fn probe(Probe { start, end, exit_code, output }: Probe) -> wire::HealthRun {
     wire::HealthRun { start: start.0, end: end.0, exit_code, output }
 }
 
-/// Many lines of output.
 pub fn log_batch(runs: Vec<Run>) -> wire::LogBatch {
     wire::LogBatch { runs: runs.into_iter().map(|Run { stderr, text }| wire::LogRun { stderr, text }).collect() }
 }
 
-/// A line of output.
 pub fn log_record(Record { at: Timestamp(at), stderr, line }: Record) -> wire::LogRecord {
     wire::LogRecord { at, stderr, line }
 }

@@ -1,4 +1,4 @@
-//! Volumes.
+//! RPC handlers for volumes.
 
 use api::node as wire;
 use tonic::Status;
@@ -56,13 +56,13 @@ pub async fn remove_volume(
     Ok(wire::RemoveVolumeReply {})
 }
 
-/// Bytes of a volume's files; none if they are not Orca's own.
+/// Returns the size of a volume in bytes, or `None` if Orca does not store its data.
 fn size(containers: &Containers, name: &str) -> Option<u64> {
     containers.volumes().directory(name).map(|directory| image::tree::bytes(&directory))
 }
 
-/// Whether the next container of a service's place is to have this anonymous volume of the one before, though none has it now: unless
-/// the services are known that there were when the newest volume was made, it may be so.
+/// Returns whether an unused anonymous volume may be inherited by the next container in its service slot. `places` is
+/// complete only for volumes created up to `newest`, so any other volume is assumed to be needed.
 fn is_awaited(owner: &VolumeOwner, created_at: i64, places: &[wire::VolumePlace], newest: Option<i64>) -> bool {
     let is_its = |place: &wire::VolumePlace| {
         place.service == owner.service.to_string()
@@ -72,7 +72,7 @@ fn is_awaited(owner: &VolumeOwner, created_at: i64, places: &[wire::VolumePlace]
     newest.is_none_or(|newest| created_at > newest) || places.iter().any(is_its)
 }
 
-/// Removes what no container uses: anonymous volumes, or all.
+/// Removes unused anonymous volumes, or all unused volumes if `all` is set.
 pub async fn prune_volumes(
     service: &NodeService,
     request: wire::PruneVolumesRequest,
@@ -88,7 +88,8 @@ pub async fn prune_volumes(
         if !(all || record.anonymous) || !labels.iter().all(has) || without_labels.iter().any(has) {
             continue;
         }
-        // As with Docker: most of these have their files elsewhere, so that nothing is given back.
+        // As in Docker, skip volumes with driver options. Most store their data externally, so no space would be
+        // reclaimed.
         if !record.spec.driver_opts.is_empty() {
             continue;
         }
@@ -105,10 +106,10 @@ pub async fn prune_volumes(
                 reply.reclaimed += size.unwrap_or(0);
                 reply.removed.push(record.name);
             }
-            // Somebody has begun to use it, or has removed it, since.
+            // The volume came into use or was removed in the meantime.
             Err(Error::VolumeInUse { .. } | Error::NoSuchVolume(_)) => {}
             Err(error) if reply.removed.is_empty() => return Err(error.into()),
-            // What went is told all the same; the next one says why this one stays.
+            // Still report the volumes already removed. The next prune returns the error for this one.
             Err(error) => tracing::warn!(volume = record.name, %error, "a volume could not be removed"),
         }
     }
@@ -118,7 +119,7 @@ pub async fn prune_volumes(
 
 fn volume(containers: &Containers, record: VolumeRecord) -> wire::Volume {
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
-    // `external` says that a project must not make it; a volume that exists is as any other.
+    // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
     let model::VolumeSpec { labels, driver_opts, external: _ } = spec;
     wire::Volume {
         driver: "local".into(),

@@ -1,20 +1,20 @@
-//! When managers are tried again. Pure.
+//! Backoff and timeouts for reconnecting to managers. Pure.
 
 use std::time::Duration;
 
-/// Wait before the first attempt to reconnect; it doubles up to [`BACKOFF_MAX`].
+/// Initial delay before reconnecting. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// How long a connection to a manager on another machine may take.
+/// Maximum timeout for connecting to a remote manager.
 pub(crate) const CONNECT: Duration = Duration::from_secs(3);
-/// So many times the wait before the next attempt, at first: a manager that stands still must not use up the time after which this
-/// node would be taken for lost.
+/// The connect timeout as a multiple of the current backoff. It starts short, so that one hung manager does not use up
+/// the time after which this node is marked down.
 const CONNECT_FACTOR: u32 = 10;
 
-/// Attempts to find a manager.
+/// The backoff state of the attempts to connect to a manager.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attempts {
-    /// So many have failed, or their sessions have ended.
+    /// The number of attempts that failed or whose sessions ended.
     pub(super) failures: usize,
     backoff: Duration,
 }
@@ -26,17 +26,18 @@ impl Default for Attempts {
 }
 
 impl Attempts {
-    /// How long the next connection may take.
+    /// Returns the timeout for the next connection attempt.
     pub(super) fn patience(self) -> Duration {
         (self.backoff * CONNECT_FACTOR).min(CONNECT)
     }
 
-    /// A manager has welcomed this node.
+    /// Resets the delay after a manager has accepted the session.
     pub(super) fn succeeded(&mut self) {
         self.backoff = BACKOFF_MIN;
     }
 
-    /// An attempt has failed, or its session has ended; the wait before the next one. All of so many managers are tried before it is longer.
+    /// Records a failed attempt or an ended session, and returns the delay before the next attempt. The delay doubles
+    /// only after each of the `managers` has been tried.
     pub(super) fn failed(&mut self, managers: usize) -> Duration {
         self.failures += 1;
         if self.failures.is_multiple_of(managers.max(1)) {
@@ -50,7 +51,7 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    /// docs/OPERATIONS.md says so of a node that was cut off.
+    /// `docs/OPERATIONS.md` promises this for a partitioned node.
     #[test]
     fn after_an_hour_alone_the_next_manager_is_tried_within_five_seconds() {
         let (mut attempts, mut alone) = (Attempts::default(), Duration::ZERO);

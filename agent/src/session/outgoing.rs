@@ -5,12 +5,12 @@ use api::protocol::AGENT_MESSAGE_MAX;
 use api::types::NodeDescription;
 use prost::Message;
 
-/// Leaves room for the envelope, and for the last report of a batch.
+/// Maximum payload size in bytes. It leaves space for the envelope and for the last report of a batch.
 const PAYLOAD_MAX: usize = AGENT_MESSAGE_MAX / 2;
-/// Bytes of a status message or error. Managers keep less than this.
+/// Maximum length in bytes of a status message or error. Managers store less than this.
 const TEXT_MAX: usize = 16 << 10;
 
-/// Splits reports into messages.
+/// Splits task reports into batches that each fit in one message.
 pub fn batches(reports: Vec<TaskReport>) -> Vec<Statuses> {
     let mut batches: Vec<Statuses> = Vec::new();
     let mut used = 0;

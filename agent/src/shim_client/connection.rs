@@ -1,4 +1,4 @@
-//! One connection to a shim: frames in, frames out, nothing buffered beyond one frame and one read.
+//! A framed connection to a shim. It buffers at most one frame and one read.
 
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd;
@@ -14,23 +14,23 @@ use tokio::net::UnixStream;
 use super::error::{Result, ShimClientError};
 use crate::bypass::{self, Ends};
 
-/// Sent in one frame.
+/// Maximum number of stdin bytes sent in one frame.
 const CHUNK: usize = 256 * 1024;
-/// Read at once: two frames of output as shims send them. What is cut off has to be copied.
+/// Size of one read: two output frames of the size that shims send. A frame split across reads has to be copied.
 const ROOM: usize = 2 * (HEADER + 128 * 1024);
 
-/// A frame that came.
+/// A frame received from the shim.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Incoming {
-    /// A reply.
+    /// A control reply.
     Control(Box<Reply>),
-    /// Standard output or the terminal's.
+    /// Standard output, or terminal output.
     Stdout(Bytes),
     /// Standard error.
     Stderr(Bytes),
 }
 
-/// The reading half.
+/// The reading half of a shim connection.
 #[derive(Debug)]
 pub(super) struct Reader {
     half: ReadHalf<UnixStream>,
@@ -38,24 +38,24 @@ pub(super) struct Reader {
     buffer: BytesMut,
 }
 
-/// The writing half.
+/// The writing half of a shim connection.
 #[derive(Debug)]
 pub(super) struct Writer {
     half: WriteHalf<UnixStream>,
     bundle: PathBuf,
 }
 
-/// Connects to the shim of `bundle` and says hello.
+/// Connects to the shim of `bundle` and performs the handshake.
 pub(super) async fn connect(bundle: &Path) -> Result<(Reader, Writer)> {
     connect_with(bundle, None).await
 }
 
-/// As [`connect`]; `pipes` go with the hello.
+/// Like [`connect`], but passes `pipes` to the shim with the hello message.
 pub(super) async fn connect_with(bundle: &Path, pipes: Option<Ends>) -> Result<(Reader, Writer)> {
     let mut stream = open(bundle).await?;
     let said = say_hello(&mut stream, pipes).await;
     said.map_err(|source| ShimClientError::Io { action: "write to", bundle: bundle.into(), source })?;
-    // Unlike the stream's own halves these don't shut the connection down when only one of them is dropped.
+    // Unlike the stream's own halves, these do not shut down the connection when only one of them is dropped.
     let (reading, writing) = tokio::io::split(stream);
     let mut reader = Reader { half: reading, bundle: bundle.into(), buffer: BytesMut::new() };
     let writer = Writer { half: writing, bundle: bundle.into() };
@@ -75,7 +75,8 @@ async fn say_hello(stream: &mut UnixStream, pipes: Option<Ends>) -> std::io::Res
     }
 }
 
-/// The bundle's path may be longer than `sockaddr_un` holds, so it is connected to through a descriptor of the directory.
+/// Connects to the shim's socket through a descriptor of the bundle directory, because the path may be too long for
+/// `sockaddr_un`.
 async fn open(bundle: &Path) -> Result<UnixStream> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let connected = match rustix::fs::open(bundle, flags, Mode::empty()) {
@@ -91,7 +92,7 @@ async fn open(bundle: &Path) -> Result<UnixStream> {
 }
 
 impl Reader {
-    /// The next frame; `None` when the shim has closed the connection. Dropping the future loses nothing.
+    /// Reads the next frame, or returns `None` if the shim has closed the connection. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Incoming>> {
         loop {
             if let Some(incoming) = self.decode()? {
@@ -109,7 +110,7 @@ impl Reader {
         }
     }
 
-    /// The next reply of a connection that carries no output; a refusal is an error.
+    /// Reads the next reply on a connection that carries no output. An error reply is returned as an error.
     pub(super) async fn reply(&mut self, request: &'static str) -> Result<Reply> {
         match self.next().await? {
             Some(Incoming::Control(reply)) => match *reply {
@@ -140,7 +141,7 @@ impl Reader {
         else {
             return Ok(None);
         };
-        // The payload stays where it was read.
+        // Split the buffer to avoid copying the payload.
         let mut payload = self.buffer.split_to(length);
         payload.advance(HEADER);
         let incoming = match kind {
@@ -160,14 +161,13 @@ impl Reader {
 }
 
 impl Writer {
-    /// Sends a request.
     pub(super) async fn request(&mut self, request: &Request) -> Result<()> {
         let message = |source| ShimClientError::Message { bundle: self.bundle.clone(), source };
         let payload = serde_json::to_vec(request).map_err(message)?;
         self.send(Kind::Control, &payload).await
     }
 
-    /// Sends bytes for standard input; waits while the shim takes no more.
+    /// Sends bytes to standard input, waiting while the shim is not reading.
     pub(super) async fn input(&mut self, bytes: &[u8]) -> Result<()> {
         for piece in bytes.chunks(CHUNK) {
             self.send(Kind::Stdin, piece).await?;

@@ -1,7 +1,8 @@
-//! The agent's side of a shim's socket (see [`model::shim`]).
+//! The agent's client for a shim's socket (see [`model::shim`]).
 //!
-//! One-shot requests connect, ask, and have a deadline. [`attach`] and [`exec`] are [`Session`]s, whose halves can be used
-//! by two tasks; nothing is buffered without bound, so a slow reader is felt by the process at the other end.
+//! One-shot requests open a connection, send the request, and have a timeout. [`attach`] and [`exec`] return a
+//! [`Session`], whose halves can be used by separate tasks. All buffers are bounded, so a slow reader applies
+//! backpressure to the container process.
 
 mod connection;
 mod error;
@@ -19,15 +20,16 @@ use connection::{Reader, connect};
 pub use error::{Result, ShimClientError};
 pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec, exec_with};
 
-/// For requests that a shim answers at once; a busy machine is allowed for.
+/// Timeout for requests that a shim handles immediately, with a margin for a busy machine.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// For requests that execute a command: user lookup and execve(2) may wait for slow disks.
+/// Timeout for requests that execute a command. User lookup and execve(2) may block on slow disks.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the created container; returns its first process's id on the host and the time in nanoseconds since the epoch.
+/// Starts a created container. Returns the host PID of its init process and the start time in nanoseconds since the
+/// Unix epoch.
 ///
 /// # Errors
-/// [`ShimClientError::Refused`] with the class that tells the exit code, if the command could not be executed.
+/// Returns [`ShimClientError::Refused`] if the command cannot be executed. The error class determines the exit code.
 pub async fn start(bundle: &Path) -> Result<(i32, u64)> {
     match ask(bundle, "start", START_TIMEOUT, Request::Start).await? {
         (Reply::Started { pid, started_at }, _) => Ok((pid, started_at)),
@@ -35,26 +37,26 @@ pub async fn start(bundle: &Path) -> Result<(i32, u64)> {
     }
 }
 
-/// Sends a signal to the first process, or to `all` in the container's cgroup.
+/// Sends a signal to the container's init process, or to every process in its cgroup if `all` is set.
 ///
 /// # Errors
-/// [`ShimClientError::NotRunning`] or [`ShimClientError::Refused`] if the container has ended.
+/// Returns [`ShimClientError::NotRunning`] or [`ShimClientError::Refused`] if the container has exited.
 pub async fn kill(bundle: &Path, signal: i32, all: bool) -> Result<()> {
     command(bundle, "kill", Request::Kill { signal, all }).await
 }
 
-/// Freezes all processes.
+/// Freezes all processes in the container.
 ///
 /// # Errors
-/// [`ShimClientError::Refused`] unless it runs.
+/// Returns [`ShimClientError::Refused`] if the container is not running.
 pub async fn pause(bundle: &Path) -> Result<()> {
     command(bundle, "pause", Request::Pause).await
 }
 
-/// Thaws them.
+/// Thaws all processes in the container.
 ///
 /// # Errors
-/// [`ShimClientError::Refused`] unless it is paused.
+/// Returns [`ShimClientError::Refused`] if the container is not paused.
 pub async fn resume(bundle: &Path) -> Result<()> {
     command(bundle, "resume", Request::Resume).await
 }
@@ -62,15 +64,15 @@ pub async fn resume(bundle: &Path) -> Result<()> {
 /// Sets the size of the container's terminal.
 ///
 /// # Errors
-/// [`ShimClientError::Refused`] if it has none.
+/// Returns [`ShimClientError::Refused`] if the container has no terminal.
 pub async fn resize(bundle: &Path, size: TerminalSize) -> Result<()> {
     command(bundle, "resize", Request::Resize(size)).await
 }
 
-/// Where the container is in its life.
+/// Returns the container's lifecycle state.
 ///
 /// # Errors
-/// [`ShimClientError::NotRunning`] if there is no shim any more.
+/// Returns [`ShimClientError::NotRunning`] if the shim has exited.
 pub async fn state(bundle: &Path) -> Result<State> {
     match ask(bundle, "state", REQUEST_TIMEOUT, Request::State).await? {
         (Reply::State(state), _) => Ok(state),
@@ -78,10 +80,10 @@ pub async fn state(bundle: &Path) -> Result<State> {
     }
 }
 
-/// What the container uses.
+/// Returns the container's resource usage.
 ///
 /// # Errors
-/// [`ShimClientError::NotRunning`] if there is no shim any more.
+/// Returns [`ShimClientError::NotRunning`] if the shim has exited.
 pub async fn stats(bundle: &Path) -> Result<Stats> {
     match ask(bundle, "stats", REQUEST_TIMEOUT, Request::Stats).await? {
         (Reply::Stats(stats), _) => Ok(*stats),
@@ -89,16 +91,17 @@ pub async fn stats(bundle: &Path) -> Result<Stats> {
     }
 }
 
-/// Waits for the container's end, for however long that takes.
+/// Waits, without a timeout, for the container to exit.
 ///
 /// # Errors
-/// [`ShimClientError::NotRunning`] or [`ShimClientError::Lost`] when there is no shim any more: the record is in the bundle
-/// then, or is made by `orca shim --cleanup`. [`ShimClientError::Refused`] if the container's command could not be executed.
+/// Returns [`ShimClientError::NotRunning`] or [`ShimClientError::Lost`] if the shim has exited. The exit record is then
+/// in the bundle, or is written by `orca shim --cleanup`. Returns [`ShimClientError::Refused`] if the container's
+/// command could not be executed.
 pub async fn wait(bundle: &Path) -> Result<ExitRecord> {
     let mut reader = within(bundle, "wait", REQUEST_TIMEOUT, async {
         let (reader, mut writer) = connect(bundle).await?;
         writer.request(&Request::Wait).await?;
-        // Both halves must live for the connection to; the shim takes a closed half for a gone client.
+        // Keep both halves open, because the shim treats a closed half as a disconnected client.
         Ok((reader, writer))
     })
     .await?;

@@ -1,4 +1,4 @@
-//! Streams: following the container's output, and processes beside its first one.
+//! Streaming shim sessions: attaching to a container's output, and running exec processes.
 
 use std::path::{Path, PathBuf};
 
@@ -10,56 +10,60 @@ use super::error::{Result, ShimClientError};
 use super::{REQUEST_TIMEOUT, START_TIMEOUT, within};
 use crate::bypass::Ends;
 
-/// What a stream brings.
+/// An event received on a shim session.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Standard output, or everything that a terminal shows.
+    /// Standard output, or all output if the process has a terminal.
     Stdout(Bytes),
     /// Standard error.
     Stderr(Bytes),
-    /// The process ended and all its output has come.
+    /// The process exited, and all its output has been received.
     Exit {
-        /// Exit code, or 128 + signal.
+        /// The exit code, or 128 plus the signal number.
         code: u8,
-        /// The container's own record; none for an exec.
+        /// The container's exit record, or `None` for an exec.
         record: Option<Box<ExitRecord>>,
     },
-    /// This side read too slowly and is cut off; the log has everything.
+    /// The shim disconnected this client for reading too slowly. The log still has all output.
     Dropped {
-        /// The shim's words.
+        /// The explanation given by the shim.
         reason: String,
     },
-    /// A signal, a size or the start of the container was refused. The stream goes on unless the connection ends.
+    /// The shim rejected a signal, a resize or the container's start. The stream continues unless the connection
+    /// closes.
     Refused(Failure),
 }
 
-/// A stream: take it apart with the two public fields to read and write at the same time.
+/// A bidirectional stream to a container process. Destructure it to read and write concurrently.
 #[derive(Debug)]
 pub struct Session {
-    /// What comes.
+    /// The half that receives output and events.
     pub output: SessionOutput,
-    /// What goes.
+    /// The half that sends input, resizes and signals.
     pub input: SessionInput,
 }
 
-/// The reading half. Whoever doesn't read is not read for by the shim: the process waits. A shim of an earlier release cuts off
-/// attached clients that read slowly, by [`Event::Dropped`].
+/// The reading half of a session. If it is not read, the shim stops reading too and the process blocks. Shims of
+/// earlier releases instead disconnect slow attached clients with [`Event::Dropped`].
 #[derive(Debug)]
 pub struct SessionOutput {
     reader: Reader,
 }
 
-/// The writing half. Its methods wait while the process doesn't read its input; a dropped future may leave half a frame, so
-/// nothing more may be sent then.
+/// The writing half of a session. Its methods wait while the process is not reading its input.
+///
+/// They are not cancel safe: a dropped future may leave a partial frame, after which nothing more may be sent.
 #[derive(Debug)]
 pub struct SessionInput {
     writer: Writer,
 }
 
-/// Follows the output of the container of `bundle` from now on; with `stdin`, input goes to it.
+/// Attaches to the container of `bundle` and streams its output from now on. If `stdin` is set, input is forwarded to
+/// the container.
 ///
 /// # Errors
-/// [`ShimClientError::NotRunning`] if there is no shim, [`ShimClientError::Refused`] if the container has just ended.
+/// Returns [`ShimClientError::NotRunning`] if there is no shim, or [`ShimClientError::Refused`] if the container has
+/// just exited.
 pub async fn attach(bundle: &Path, stdin: bool) -> Result<Session> {
     within(bundle, "attach", REQUEST_TIMEOUT, async {
         let (mut reader, mut writer) = connect(bundle).await?;
@@ -72,18 +76,18 @@ pub async fn attach(bundle: &Path, stdin: bool) -> Result<Session> {
     .await
 }
 
-/// Runs one more process in the container of `bundle`. The number is its process id on the host.
+/// Runs an additional process in the container of `bundle`. Returns the session and the process's host PID.
 ///
 /// # Errors
-/// [`ShimClientError::Refused`] with the class that tells the exit code, if it could not be executed.
+/// Returns [`ShimClientError::Refused`] if the command cannot be executed. The error class determines the exit code.
 pub async fn exec(bundle: &Path, request: ExecRequest) -> Result<(Session, i32)> {
     exec_with(bundle, request, None).await
 }
 
-/// As [`exec`], with pipes to a client, which the shim may use for input and the first part of the output.
+/// Like [`exec`], but passes pipes to a client, which the shim may use for the input and the first part of the output.
 ///
 /// # Errors
-/// As [`exec`].
+/// The same as for [`exec`].
 pub async fn exec_with(bundle: &Path, request: ExecRequest, pipes: Option<Ends>) -> Result<(Session, i32)> {
     within(bundle, "exec", START_TIMEOUT, async {
         let (mut reader, mut writer) = connect_with(bundle, pipes).await?;
@@ -103,10 +107,10 @@ impl Session {
 }
 
 impl SessionOutput {
-    /// What comes next; `None` when the shim has closed the connection. Dropping the future loses nothing.
+    /// Returns the next event, or `None` if the shim has closed the connection. This method is cancel safe.
     ///
     /// # Errors
-    /// If the connection or the protocol breaks.
+    /// Fails on an I/O or protocol error.
     pub async fn next(&mut self) -> Result<Option<Event>> {
         loop {
             let Some(incoming) = self.reader.next().await? else { return Ok(None) };
@@ -126,11 +130,11 @@ impl SessionOutput {
         }
     }
 
-    /// Reads to the end of an exec whose output is small and wanted whole: at most `limit` bytes of both streams are kept,
-    /// the rest is read and dropped. Returns the exit code and the output in the order in which it came.
+    /// Reads an exec's output until the process exits. Returns the exit code and the first `limit` bytes of stdout and
+    /// stderr, interleaved in arrival order. The rest is discarded.
     ///
     /// # Errors
-    /// As [`Self::next`], and [`ShimClientError::Lost`] if there was no exit code.
+    /// Returns the errors of [`Self::next`], or [`ShimClientError::Lost`] if no exit code is received.
     pub async fn collect(&mut self, limit: usize) -> Result<(u8, Vec<u8>)> {
         let mut output = Vec::new();
         loop {
@@ -153,34 +157,34 @@ impl SessionOutput {
 }
 
 impl SessionInput {
-    /// Sends bytes to the process.
+    /// Writes bytes to the process's standard input.
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn stdin(&mut self, bytes: &[u8]) -> Result<()> {
         self.writer.input(bytes).await
     }
 
-    /// Closes the process's standard input after what was sent.
+    /// Closes the process's standard input after the data already sent.
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn close_stdin(&mut self) -> Result<()> {
         self.writer.request(&Request::CloseStdin).await
     }
 
-    /// Sets the terminal's size; a refusal comes as [`Event::Refused`].
+    /// Sets the terminal size. A rejection arrives as [`Event::Refused`].
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn resize(&mut self, size: TerminalSize) -> Result<()> {
         self.writer.request(&Request::Resize(size)).await
     }
 
-    /// Sends a signal to the stream's process; a refusal comes as [`Event::Refused`].
+    /// Sends a signal to the session's process. A rejection arrives as [`Event::Refused`].
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn kill(&mut self, signal: i32) -> Result<()> {
         self.writer.request(&Request::Kill { signal, all: false }).await
     }

@@ -1,4 +1,4 @@
-//! Against a shim played by the test.
+//! Tests of the shim client against a fake shim.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ pub(crate) struct Shim {
     listener: UnixListener,
 }
 
-/// A bundle whose path is longer than a socket's address.
+/// Creates a fake shim in a bundle whose path is too long for a socket address.
 pub(crate) fn shim() -> Shim {
     let dir = tempfile::tempdir().unwrap();
     let bundle = dir.path().join("x".repeat(120));

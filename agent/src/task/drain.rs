@@ -1,33 +1,33 @@
-//! When the connections of a container that is to end have had their answers.
+//! Decides when a stopping container has responded to all requests on its open connections.
 //!
-//! No new ones come by then. A program that ends at its stop signal at once would cut off what it is answering; one that is idle
-//! on a connection that its client keeps owes nothing. The kernel does not know of questions and answers, but it knows when
-//! something last came and went.
+//! No new connections arrive by then. A process that exits immediately on its stop signal would cut off responses in
+//! progress, whereas an idle keep-alive connection can be closed safely. The kernel has no notion of requests and
+//! responses, so this uses the times at which data was last received and sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::netlink::Connection;
 
-/// So long both sides are silent after an answer.
+/// A response is considered complete once both sides have been silent for this long.
 const QUIET: Duration = Duration::from_millis(250);
-/// So long after it has begun, a client has asked.
+/// A new connection is expected to send its first request within this time.
 const ASKS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Connections that are waited for, as they were when that began.
+/// The connections that a drain is waiting for, as they were when it started.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
     waits: BTreeMap<u64, Connection>,
 }
 
 impl Drain {
-    /// Waits for these, as far as something is under way there.
+    /// Starts a drain that waits for those of `connections` that have a request in progress.
     pub fn new(connections: &[Connection]) -> Self {
         let busy = connections.iter().filter(|connection| is_busy(connection));
         Self { waits: busy.map(|connection| (connection.cookie, *connection)).collect() }
     }
 
-    /// Takes what there is now; whether nothing is waited for any more.
+    /// Updates the drain with the current connections and returns whether it is complete.
     pub fn is_over(&mut self, connections: &[Connection]) -> bool {
         let connections: BTreeMap<u64, &Connection> = connections.iter().map(|now| (now.cookie, now)).collect();
         self.waits.retain(|cookie, before| {
@@ -35,7 +35,7 @@ impl Drain {
             if before.received == 0 {
                 *before = *now;
             }
-            // Who asks again on the same connection has been answered before.
+            // A second request on the same connection implies that the first one has had its response.
             let next_question = now.received > before.received && now.sent > before.sent;
             is_busy(now) && !next_question
         });
@@ -43,7 +43,7 @@ impl Drain {
     }
 }
 
-/// Whether the program owes an answer, or is giving it.
+/// Returns whether the process owes a response on this connection or is sending one.
 fn is_busy(connection: &Connection) -> bool {
     let Connection { open, pending, received, received_since, sent_since, .. } = *connection;
     let asks = received == 0 && received_since < ASKS_WITHIN;
@@ -55,7 +55,7 @@ fn is_busy(connection: &Connection) -> bool {
 mod tests {
     use super::*;
 
-    /// An open connection with so many milliseconds since something came and went.
+    /// Returns an open connection that last received and sent data the given number of milliseconds ago.
     fn connection(cookie: u64, received: u64, came: u64, went: u64) -> Connection {
         let [received_since, sent_since] = [came, went].map(Duration::from_millis);
         Connection { cookie, open: true, received, received_since, sent_since, ..Connection::default() }
@@ -81,7 +81,7 @@ mod tests {
         let asked = connection(1, 9, 10, 20);
         let mut drain = Drain::new(&[asked, connection(2, 9, 10, 20)]);
         assert!(!drain.is_over(&[asked, connection(2, 9, 10, 20)]));
-        // The first goes on answering, the second is gone.
+        // The first connection is still responding, and the second has closed.
         let answers = Connection { sent: 3, ..asked };
         assert!(!drain.is_over(&[answers]));
         assert!(drain.is_over(&[Connection { received: 18, ..answers }]));

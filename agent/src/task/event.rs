@@ -1,4 +1,4 @@
-//! What happens to a container, and what a shell does about it.
+//! The inputs (events) and outputs (actions) of the container state machine.
 
 use std::time::Duration;
 
@@ -8,84 +8,80 @@ use super::{Exit, Goal, HookEnd, Turn};
 use crate::health::{Check, Probe};
 use crate::signal;
 
-/// What has happened or is asked for.
+/// An input to the state machine: a request, or the result of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// Another goal.
+    /// The desired state has changed.
     Goal(Goal),
-    /// A user stops it.
+    /// A user stopped the container.
     Stop(StopOptions),
-    /// A user's signal asks it to end: it may take its time, and is not run again.
+    /// A user sent a termination signal. The container may take any time to exit and is not restarted.
     Dismissed,
-    /// A user starts it.
+    /// A user started the container.
     Run,
-    /// A user wants a new run; `count` is the intent's `restarts` that is carried out by it.
+    /// A user restarted the container.
     Restart {
-        /// What to record as done; `None` for a restart that only this node knows of.
+        /// The value of the task's `restarts` counter that this restart fulfils, or `None` for a restart that only this
+        /// node knows of.
         count: Option<u64>,
-        /// How to end the present run.
+        /// How to stop the current run.
         options: StopOptions,
     },
-    /// Another task takes the container over, whose intent counts so many restarts already.
+    /// Another task has adopted the container.
     Adopted {
-        /// Restarts that need not be carried out.
+        /// The new task's restart counter. These restarts count as already done.
         restarts: u64,
     },
-    /// It is ready to start.
+    /// The container is ready to start.
     Prepared,
-    /// It can't be made ready.
+    /// Preparing the container failed with this error.
     PrepareFailed(String),
-    /// A run has begun.
+    /// A run of the container has started.
     Started {
-        /// Which.
+        /// The number of the run.
         generation: u64,
-        /// Its first process.
+        /// The host PID of the container's init process.
         pid: u32,
-        /// When.
         started_at: Timestamp,
     },
-    /// A run could not begin.
+    /// A run of the container failed to start.
     StartFailed {
-        /// Which.
+        /// The number of the run.
         generation: u64,
-        /// Docker's code for the reason: 125, 126 or 127.
+        /// Docker's exit code for the failure: 125, 126 or 127.
         code: i32,
-        /// Why.
         error: String,
     },
-    /// A run has ended.
+    /// A run of the container has exited.
     Exited {
-        /// Which.
+        /// The number of the run.
         generation: u64,
-        /// How.
         exit: Exit,
     },
-    /// Its processes were frozen, or thawed again.
+    /// The container was paused (`true`) or unpaused (`false`).
     Paused(bool),
-    /// A health probe has ended.
+    /// A health probe has finished.
     Probed(Probe),
-    /// A hook has ended.
+    /// A lifecycle hook has finished.
     Hooked {
-        /// Of which run.
+        /// The number of the run that the hook belongs to.
         generation: u64,
-        /// When it runs.
         turn: Turn,
-        /// Which, from 0.
+        /// The hook's zero-based index within its phase.
         index: u32,
-        /// How.
         end: HookEnd,
     },
-    /// Its files are gone.
+    /// The container's files have been removed.
     Removed,
-    /// Its files could not be removed.
+    /// Removing the container's files failed with this error.
     RemoveFailed(String),
-    /// Time has passed.
+    /// A timer event that lets the machine act on expired deadlines.
     Tick,
 }
 
 impl Event {
-    /// What it means that a task's user wants something else than before, when so many restarts are done. One that is stopped and to be
-    /// restarted begins once.
+    /// Returns the event for a change in a task's run request, given the number of restarts already done. A stopped
+    /// container with a pending restart starts only once.
     pub fn of_intent(before: RunIntent, intent: RunIntent, restarts_done: u64) -> Option<Self> {
         let options = StopOptions::default();
         match (before.stopped, intent.stopped) {
@@ -100,55 +96,54 @@ impl Event {
     }
 }
 
-/// How to end a run; `None`: as the container's spec says.
+/// Options for stopping a run. A field that is `None` uses the value from the container's spec.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StopOptions {
-    /// Signal that asks it to end.
+    /// The stop signal.
     pub signal: Option<i32>,
-    /// Time until SIGKILL.
+    /// The grace period between the stop signal and `SIGKILL`.
     pub grace: Option<Duration>,
 }
 
 impl StopOptions {
-    /// Of a user who ends the present run with SIGKILL, rather than stops the container.
+    /// The options for a user who kills the current run with `SIGKILL` instead of stopping the container.
     pub const KILL: Self = Self { signal: Some(signal::KILL), grace: Some(Duration::MAX) };
 
-    /// Whether they are those.
+    /// Returns whether these options are [`Self::KILL`].
     pub fn is_kill(&self) -> bool {
         *self == Self::KILL
     }
 }
 
-/// What a shell does next.
+/// An operation that the state machine asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Make image, volumes and directories ready.
+    /// Prepare the container's image, volumes and directories.
     Prepare,
-    /// Begin this run.
+    /// Start a run of the container.
     Start {
-        /// Number of the run.
+        /// The number of the run.
         generation: u64,
     },
-    /// Send a signal to the first process.
+    /// Send a signal to the container's init process.
     Signal(i32),
-    /// SIGKILL to every process.
+    /// Send `SIGKILL` to every process in the container.
     Kill,
-    /// Thaw it: what is frozen can't end.
+    /// Unpause the container, because frozen processes cannot exit.
     Resume,
     /// Run this health probe.
     Probe(Check),
-    /// Run this hook.
+    /// Run a lifecycle hook.
     Hook {
-        /// When it runs.
         turn: Turn,
-        /// Which, from 0.
+        /// The hook's zero-based index within its phase.
         index: u32,
-        /// Thaw the container before.
+        /// Whether to unpause the container first.
         thaw: bool,
     },
-    /// Remove everything that it has on the node.
+    /// Remove all of the container's resources from the node.
     Remove {
-        /// Anonymous volumes too.
+        /// Whether to remove its anonymous volumes too.
         volumes: bool,
     },
 }

@@ -1,26 +1,26 @@
-//! Commands that run in a container beside its own: after its start, and before its stop signal.
+//! Lifecycle hooks: commands that run in a container after it starts and before its stop signal.
 //!
-//! They run one after another. One that was under way when a daemon died is begun again by the next daemon; those that had
-//! ended are not.
+//! Hooks run sequentially. If the daemon dies, the next daemon reruns the hook that was in progress, but not those that
+//! had finished.
 
 use std::time::Duration;
 
 use super::{Action, Machine, Now, Stage};
 use crate::health::Monitor;
 
-/// How long a hook after the start of a service's task may take: as long as Kubernetes waits for a rollout that does not come along.
+/// Timeout for a `post_start` hook of a service task. It equals the time that Kubernetes waits for a stalled rollout.
 const POST_START_MAX: Duration = Duration::from_secs(600);
 
-/// How long one before the stop signal may take where the grace period is zero. Who gives a process no time after its signal may have the
-/// hook end it well.
+/// Timeout for a `pre_stop` hook if the grace period is zero. With no grace period, the user may rely on the hook to
+/// stop the process cleanly.
 const PRE_STOP_ALONE: Duration = Duration::from_secs(10);
 
-/// When a hook runs.
+/// The point in a container's lifecycle at which a hook runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// Once the container's process has begun.
+    /// After the container's process has started.
     PostStart,
-    /// Before its stop signal.
+    /// Before the container is sent its stop signal.
     PreStop,
 }
 
@@ -33,28 +33,29 @@ impl std::fmt::Display for Turn {
     }
 }
 
-/// How a hook ended.
+/// The result of running a hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HookEnd {
-    /// With code 0.
+    /// The hook exited with code 0.
     Passed,
-    /// Otherwise, and how.
+    /// The hook failed with this error.
     Failed(String),
-    /// It was killed, as happens when the container ends.
+    /// The hook was killed, for example because the container exited.
     Cut(String),
 }
 
-/// How many hooks a container has.
+/// The number of hooks that a container has in each phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Hooks {
-    /// After its start.
+    /// The number of hooks that run after the start.
     pub post_start: u32,
-    /// Before its stop signal; one more than the spec has where the container's connections are drained after them.
+    /// The number of hooks that run before the stop signal. Draining the container's connections counts as one extra,
+    /// final hook.
     pub pre_stop: u32,
 }
 
 impl Hooks {
-    /// Those of a spec.
+    /// Counts the hooks in `spec`, plus the drain step if `drains` is set.
     pub fn of(spec: &model::ContainerSpec, drains: bool) -> Self {
         let count = |hooks: &[model::Hook]| u32::try_from(hooks.len()).unwrap_or(u32::MAX);
         let pre_stop = count(&spec.pre_stop).saturating_add(drains.into());
@@ -63,12 +64,12 @@ impl Hooks {
 }
 
 impl Machine {
-    /// Whether everything that belongs to the start of the present run is done.
+    /// Returns whether all `post_start` hooks of the current run have passed.
     pub(super) fn is_begun(&self) -> bool {
         self.post_started >= self.policy.hooks.post_start
     }
 
-    /// The next command after the start, unless one is under way.
+    /// Returns the action for the next `post_start` hook, unless all have passed or a hook is running.
     pub(super) fn post_start(&mut self) -> Option<Action> {
         if self.is_begun() || self.hook.is_some() {
             return None;
@@ -77,7 +78,7 @@ impl Machine {
         Some(Action::Hook { turn: Turn::PostStart, index: self.post_started, thaw: false })
     }
 
-    /// What is done before the stop signal: `None` when that may be sent.
+    /// Returns the actions to take before the stop signal, or `None` once the signal may be sent.
     pub(super) fn pre_stop(&mut self) -> Option<Vec<Action>> {
         if self.pre_stopped >= self.policy.hooks.pre_stop {
             return None;
@@ -90,7 +91,8 @@ impl Machine {
         Some(vec![Action::Hook { turn: Turn::PreStop, index: self.pre_stopped, thaw }])
     }
 
-    /// How long a hook may take. One that hangs must not hold up a rollout; those of `up` take as long as they want, as Docker Compose's.
+    /// Returns the timeout for a hook. A hung hook of a service task must not block a rollout. Hooks of containers
+    /// started by `up` have no timeout, as in Docker Compose.
     pub fn hook_limit(&self, turn: Turn) -> Duration {
         match turn {
             _ if !self.policy.restart.ends_unhealthy => Duration::MAX,
@@ -102,8 +104,8 @@ impl Machine {
         }
     }
 
-    /// A hook has ended. One that fails after the start fails the container; before the stop signal it keeps nothing from
-    /// ending.
+    /// Handles a finished hook. A failed `post_start` hook fails the container. A failed `pre_stop` hook does not
+    /// prevent it from stopping.
     pub(super) fn hooked(&mut self, turn: Turn, index: u32, end: HookEnd) {
         if self.hook != Some((turn, index)) || !matches!(self.stage, Stage::Running { .. }) {
             return;
@@ -121,7 +123,7 @@ impl Machine {
             }
             (Turn::PreStop, end) => {
                 self.pre_stopped += 1;
-                // What it ends for says more.
+                // If the container is stopping because it is unhealthy, keep that more informative error.
                 if let HookEnd::Failed(error) | HookEnd::Cut(error) = end
                     && !self.ails()
                 {
@@ -131,8 +133,8 @@ impl Machine {
         }
     }
 
-    /// Whether a run that ends as its health check fails has had its time before the stop signal: what does not answer any more may
-    /// never come to the end of a hook.
+    /// Returns whether an unhealthy container has used up its time for `pre_stop` hooks. The limit exists because a
+    /// hook in an unresponsive container may never finish.
     pub(super) fn has_ailed_for_long(&mut self, now: Now) -> bool {
         if !self.ails() {
             return false;
@@ -143,7 +145,7 @@ impl Machine {
         *self.patience.get_or_insert(now.monotonic.saturating_add(self.policy.grace)) <= now.monotonic
     }
 
-    /// A run begins, or is over: hooks of another one say nothing.
+    /// Resets the hook state when a run starts or ends.
     pub(super) fn forget_hooks(&mut self) {
         (self.hook, self.cut, self.spoiled, self.patience) = (None, false, false, None);
         (self.post_started, self.pre_stopped) = (0, 0);

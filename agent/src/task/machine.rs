@@ -1,4 +1,4 @@
-//! The moves of a container's life.
+//! The transitions of the container state machine.
 
 use std::time::Duration;
 
@@ -8,85 +8,85 @@ use super::policy::LASTING;
 use super::{Action, Event, Exit, Goal, Now, Policy, Saved, Stage, StopOptions, Turn};
 use crate::health::{Monitor, Probe};
 
-/// How long after a SIGKILL the next one is sent, should the first have been lost.
+/// Delay before `SIGKILL` is resent, in case the first one was lost.
 const KILL_AGAIN: Duration = Duration::from_secs(10);
 
-/// When what could not be removed is tried again, unless a user asks before.
+/// Delay before a failed removal is retried, unless a user retries it sooner.
 const REMOVE_AGAIN: Duration = Duration::from_secs(5);
 
-/// A clock that parts by so many nanoseconds from one that nobody sets is followed.
+/// Smallest shift of the wall clock relative to the monotonic clock, in nanoseconds, that counts as a clock change.
 const LEAST_JUMP: u64 = 1_000_000_000;
 
-/// A run that is being ended.
+/// The state of a run that has been sent its stop signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ending {
     pub(super) kill_at: Duration,
 }
 
-/// The life of one container.
+/// The lifecycle state machine of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub(super) policy: Policy,
     pub(super) goal: Goal,
     pub(super) stage: Stage,
-    /// The furthest state that the task has been in; terminal ones are final.
+    /// The furthest state that the task has reached. Terminal states are final.
     pub(super) reached: TaskState,
-    /// A user has stopped it.
+    /// Whether a user has stopped the container.
     pub(super) stopped: bool,
-    /// Run again as soon as the present run, if any, has ended.
+    /// Whether to start a new run as soon as the current one, if any, has exited.
     pub(super) rerun: bool,
-    /// How the present or next ending is done.
+    /// The options for the current or next stop.
     pub(super) options: StopOptions,
     pub(super) ending: Option<Ending>,
-    /// The present run is frozen.
+    /// Whether the current run is paused.
     pub(super) paused: bool,
     pub(super) generation: u64,
-    /// Restarts by policy in a row.
+    /// The number of consecutive restarts by the restart policy, which determines the backoff.
     pub(super) attempts: u64,
-    /// Restarts by policy since a user, or a daemon at its start, has started it.
+    /// The number of restarts by the restart policy since a user or a starting daemon last started the container.
     pub(super) restart_count: u32,
-    /// When those were that a policy with a window counts.
+    /// The times of recent restarts, for a restart policy with a window.
     pub(super) restarted_at: Vec<Timestamp>,
-    /// By how many nanoseconds the clock that these are of was before the one that nobody sets.
+    /// The wall clock minus the monotonic clock, in nanoseconds, on which `restarted_at` is based.
     pub(super) ahead: Option<i64>,
     pub(super) restarts_wanted: u64,
     pub(super) restarts_done: u64,
     pub(super) last_exit: Option<Exit>,
     pub(super) error: Option<String>,
     pub(super) monitor: Option<Monitor>,
-    /// When the present run began.
+    /// The monotonic time at which the current run started.
     pub(super) began: Option<Duration>,
-    /// What an earlier daemon's probes said of the run that this one takes over.
+    /// The health that the previous daemon last recorded for an adopted run.
     pub(super) verdict: Health,
-    /// When to try again what could not be removed.
+    /// The monotonic time at which to retry a failed removal.
     pub(super) retry: Option<Duration>,
-    /// The hook that is under way.
+    /// The phase and index of the running hook.
     pub(super) hook: Option<(Turn, u32)>,
-    /// Hooks of the present run that have passed.
+    /// The number of `post_start` hooks of the current run that have passed.
     pub(super) post_started: u32,
-    /// Hooks of the present run that have ended.
+    /// The number of `pre_stop` hooks of the current run that have finished.
     pub(super) pre_stopped: u32,
-    /// A hook after the start was killed: the present run is of no use.
+    /// Whether a `post_start` hook was killed, in which case the current run must be stopped.
     pub(super) cut: bool,
-    /// A hook after the start has failed: the present run is to end, and no other follows. The task has failed when it has ended: another
-    /// one may take its place then.
+    /// Whether a `post_start` hook has failed. The current run is stopped and not restarted. The task is marked failed
+    /// only once the run has exited, because another task may then replace it.
     pub(super) spoiled: bool,
-    /// A user's signal has asked the present run to end, and no other follows.
+    /// Whether a user has sent a termination signal to the current run, which prevents a restart.
     pub(super) dismissed: bool,
-    /// Until when a run that ends as its health check fails is waited for before its stop signal.
+    /// The time until which an unhealthy run may execute `pre_stop` hooks before it gets its stop signal.
     pub(super) patience: Option<Duration>,
-    /// The last run has ended so.
+    /// Whether the last run was stopped for being unhealthy.
     pub(super) ailed: bool,
 }
 
 impl Machine {
-    /// A container that has just been recorded.
+    /// Creates the state machine of a new container.
     pub fn new(policy: Policy, goal: Goal) -> Self {
         Self::resume(policy, Saved { goal, reached: TaskState::Accepted, ..Saved::default() })
     }
 
-    /// A container that an earlier daemon left at rest. One that ran is told of through [`Event::Started`] or
-    /// [`Event::Exited`] next.
+    /// Restores the state machine that the previous daemon saved. If the container was running, the next event must be
+    /// [`Event::Started`] or [`Event::Exited`].
     pub fn resume(policy: Policy, saved: Saved) -> Self {
         let Saved {
             goal,
@@ -128,7 +128,7 @@ impl Machine {
             paused: false,
             generation,
             attempts,
-            // What a daemon begins with is no restart, as in Docker: boots are not held against a container.
+            // As in Docker, a start at daemon startup is not a restart, so reboots do not count against the container.
             restart_count: if pending { 0 } else { restart_count },
             restarted_at,
             ahead: None,
@@ -144,7 +144,7 @@ impl Machine {
             post_started,
             pre_stopped,
             cut: false,
-            // Daemons before said that it had failed while it ran.
+            // Earlier daemons marked the task as failed while the container was still running.
             spoiled: spoiled || reached == TaskState::Failed,
             dismissed,
             patience: None,
@@ -152,7 +152,7 @@ impl Machine {
         }
     }
 
-    /// What the next daemon must know.
+    /// Returns the state to persist for the next daemon.
     pub fn save(&self) -> Saved {
         Saved {
             goal: self.goal,
@@ -177,7 +177,7 @@ impl Machine {
         }
     }
 
-    /// One move.
+    /// Applies one event and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Now) -> Vec<Action> {
         if self.stage == Stage::Removed {
             return Vec::new();
@@ -187,11 +187,11 @@ impl Machine {
         self.settle(now)
     }
 
-    /// When somebody sets the clock, restarts stay as long ago as they were.
+    /// Shifts the recorded restart times when the wall clock is changed, so that their ages stay the same.
     fn follow_clock(&mut self, now: Now) {
         let ahead = now.wall.0.saturating_sub(i64::try_from(now.monotonic.as_nanos()).unwrap_or(i64::MAX));
         let by = ahead.saturating_sub(*self.ahead.get_or_insert(ahead));
-        // Two clocks are never read at once.
+        // Ignore small differences, because the two clocks cannot be read simultaneously.
         if by.unsigned_abs() >= LEAST_JUMP {
             self.ahead = Some(ahead);
             self.restarted_at.iter_mut().for_each(|at| at.0 = at.0.saturating_add(by));
@@ -203,12 +203,12 @@ impl Machine {
             Event::Goal(goal) => self.set_goal(goal),
             Event::Stop(options) => self.stop(options),
             Event::Dismissed => self.dismiss(),
-            // An ended task has its say in a new one, which takes the container over.
+            // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_over() => {}
             Event::Run => self.run_again(),
             Event::Restart { count, options } => {
                 self.restarts_wanted = count.unwrap_or(self.restarts_wanted).max(self.restarts_wanted);
-                // Who has just been told how long it may take to end is not told otherwise.
+                // If a stop is in progress, default options do not override its grace period.
                 if !self.is_ending() || options != StopOptions::default() {
                     self.options = options;
                 }
@@ -242,7 +242,7 @@ impl Machine {
                 self.retry = Some(now.monotonic + REMOVE_AGAIN);
                 self.error = Some(error);
             }
-            // A result that nobody waits for any more, or time.
+            // Stale results and ticks change no state here.
             Event::Prepared
             | Event::PrepareFailed(_)
             | Event::StartFailed { .. }
@@ -256,12 +256,12 @@ impl Machine {
 
     fn set_goal(&mut self, goal: Goal) {
         self.retry = None;
-        // Removal is not taken back; it may become forced.
+        // A removal cannot be cancelled, but it can become forced.
         let keep = matches!((self.goal, goal), (Goal::Remove { .. }, other) if !matches!(other, Goal::Remove { .. }));
         if keep || self.goal == goal {
             return;
         }
-        // What was only held back goes on, and its policy has nothing to say.
+        // A container that was only waiting for a lease starts again regardless of its restart policy.
         if (self.goal, goal) == (Goal::Hold, Goal::Run) && !self.is_over() {
             self.rerun = self.rerun || self.stage == Stage::Exited || self.is_ending();
         }
@@ -275,13 +275,13 @@ impl Machine {
         !self.policy.standalone && (self.reached.is_terminal() || self.spoiled)
     }
 
-    /// What the policy has counted is forgotten.
+    /// Resets the restart policy's counters.
     fn forgive(&mut self) {
         (self.attempts, self.restart_count) = (0, 0);
         self.restarted_at.clear();
     }
 
-    /// A user wants it to run.
+    /// Handles a user's request to start the container.
     fn run_again(&mut self) {
         if matches!(self.goal, Goal::Exist) {
             self.goal = Goal::Run;
@@ -338,7 +338,7 @@ impl Machine {
 
     fn probed(&mut self, probe: Probe, now: Now) {
         let Some(monitor) = &mut self.monitor else { return };
-        // A frozen process cannot answer.
+        // Ignore the result, because a paused container cannot respond.
         if self.paused {
             return monitor.postpone(now);
         }
@@ -360,12 +360,12 @@ impl Machine {
     }
 
     fn exited(&mut self, exit: Exit, now: Now) {
-        // What an earlier daemon has seen already is told again after a restart.
+        // After a daemon restart, an exit that the previous daemon already handled is reported again.
         let known = self.last_exit.is_some_and(|last| last.finished_at == exit.finished_at);
         if self.stage == Stage::Removing || known && !matches!(self.stage, Stage::Running { .. }) {
             return;
         }
-        // It has ended without a daemon, which starts it again like a user.
+        // The container exited while no daemon was running. Restarting it counts as a fresh start.
         let was_missed = !matches!(self.stage, Stage::Running { .. } | Stage::Starting);
         self.last_exit = Some(exit);
         self.ending = None;
@@ -384,13 +384,14 @@ impl Machine {
         }
         let dismissed = std::mem::take(&mut self.dismissed);
         if dismissed {
-            // Managers have not been told to stop a task that was killed: it has ended, and they may start another one.
+            // The managers do not know that a killed task was meant to stop, so it counts as finished and they may
+            // replace it.
             self.stopped = self.policy.standalone;
         }
         if self.rerun || self.stopped || !matches!(self.goal, Goal::Run) {
             return;
         }
-        // By the clock that nobody sets, unless the run has ended without a daemon.
+        // Use the monotonic clock, unless the run exited while no daemon was running.
         let lasted =
             began.map_or_else(|| exit.finished_at.since(exit.started_at), |at| now.monotonic.saturating_sub(at));
         if lasted >= LASTING {
@@ -398,7 +399,7 @@ impl Machine {
         }
         let restarts = self.restarts_that_count(exit.finished_at);
         let failed = exit.code != 0 || self.ailed;
-        // The managers have another task take over from one that ailed.
+        // The managers replace an unhealthy task, so it is not restarted here.
         let rests = self.ailed || spoiled || dismissed && self.policy.heeds_signals();
         if !rests && self.policy.runs_again(failed, restarts) {
             self.attempts += 1;
@@ -416,15 +417,15 @@ impl Machine {
         }
     }
 
-    /// How many restarts count against the most that there may be when a run ends at this time.
+    /// Returns the number of restarts that count toward the maximum for a run that exited at `ended_at`.
     fn restarts_that_count(&mut self, ended_at: Timestamp) -> u64 {
         let Some(window) = self.policy.window() else { return self.restart_count.into() };
-        // What seems to come later is of before the clock was set back while no daemon ran.
+        // Restarts that appear to be in the future predate a clock change made while no daemon was running.
         self.restarted_at.retain(|at| *at <= ended_at && ended_at.since(*at) < window);
         self.restarted_at.len() as u64
     }
 
-    /// What to do now, from what is wanted and where the container is alone.
+    /// Returns the next actions, based only on the desired and current state.
     fn settle(&mut self, now: Now) -> Vec<Action> {
         match self.stage {
             Stage::New | Stage::Prepared | Stage::Rejected | Stage::Exited => self.settle_idle(now),
@@ -454,7 +455,7 @@ impl Machine {
                 Vec::new()
             }
             Goal::Exist => Vec::new(),
-            // One that is to rest is made ready too, as `docker create` makes it.
+            // A container that should stay stopped is prepared too, as with `docker create`.
             Goal::Ready | Goal::Hold | Goal::Run if self.stage == Stage::New => {
                 self.stage = Stage::Preparing;
                 self.advance(TaskState::Preparing);
@@ -476,7 +477,8 @@ impl Machine {
         }
     }
 
-    /// A stopped container's task counts as running, even if the container has never run.
+    /// Advances the task of a stopped container. Once the container has exited, the task counts as running. A container
+    /// that is only prepared leaves the task state unchanged.
     fn advance_stopped(&mut self) {
         self.restarts_done = self.restarts_wanted;
         if matches!(self.stage, Stage::Exited) {
@@ -499,14 +501,14 @@ impl Machine {
         let must_end = match self.goal {
             Goal::Run => self.stopped || self.rerun,
             Goal::Hold | Goal::End | Goal::Remove { .. } => true,
-            // Adopted by a task that may not run yet.
+            // The container was adopted by a task that may not run yet.
             Goal::Ready | Goal::Exist => self.stopped || self.rerun,
         };
-        // What its hooks have failed does not run on.
+        // A run whose `post_start` hooks failed is stopped too.
         if must_end || self.cut || self.spoiled || self.ails() {
             return self.end_run(now);
         }
-        // A container that was taken over while it ran.
+        // Advance the task of a container that was adopted while running.
         if self.is_begun() {
             self.advance(if self.goal == Goal::Run { TaskState::Running } else { TaskState::Ready });
         }
@@ -550,9 +552,9 @@ impl Machine {
         actions
     }
 
-    /// It rests: a container that asked for that is removed.
+    /// Removes a stopped container if it has auto-remove enabled.
     fn rest(&mut self, now: Now) -> Vec<Action> {
-        // Prepared: it was stopped before it could run.
+        // `Prepared` means that the container was stopped before it could run.
         if !self.policy.auto_remove || !matches!(self.stage, Stage::Exited | Stage::Rejected | Stage::Prepared) {
             return Vec::new();
         }

@@ -1,5 +1,5 @@
-//! The life of one container, and of the task whose container it is. Pure: [`Machine::step`] takes an event and the time
-//! and says what to do next; a shell does it and comes back with how it went.
+//! The lifecycle state machine of one container and of the task that owns it. Pure. [`Machine::step`] takes an event
+//! and the time and returns actions. The I/O layer performs them and reports the results as further events.
 //!
 //! ```text
 //! New -> Preparing -> Prepared -> Starting -> Running -> Waiting -> Starting …   (restart policy)
@@ -7,8 +7,8 @@
 //!         Rejected                 Exited <------+--> Removing -> Removed
 //! ```
 //!
-//! Every step ends in `settle`, which looks only at what is wanted and where the container is, so a step that
-//! was lost with a daemon is taken again by the next one.
+//! Every step ends in `reconcile`, which considers only the desired and current state. An action lost in a daemon crash
+//! is therefore repeated by the next daemon.
 
 mod drain;
 mod event;

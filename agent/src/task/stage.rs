@@ -1,127 +1,123 @@
-//! Where a container is, where it is to go, and what of that is kept.
+//! A container's current, desired and persisted state.
 
 use std::time::Duration;
 
 use model::{Health, TaskState, Timestamp};
 
-/// What time it is.
+/// A reading of the monotonic and wall clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// CLOCK_BOOTTIME: for deadlines.
+    /// The `CLOCK_BOOTTIME` reading, used for deadlines.
     pub monotonic: Duration,
-    /// For display.
+    /// The wall-clock time, used for display.
     pub wall: Timestamp,
 }
 
-/// What is to become of a container.
+/// The state that a container should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Goal {
-    /// It exists, no more.
+    /// The container only exists and is not prepared or started.
     #[default]
     Exist,
-    /// Made ready to start (a task whose desired state is READY).
+    /// The container is prepared but not started (a task whose desired state is `READY`).
     Ready,
-    /// Runs, as far as its restart policy and its user want.
+    /// The container runs, subject to its restart policy and to user requests.
     Run,
-    /// Made ready, and runs once its node has a lease; until then nothing of it does, and its task goes on.
+    /// The container is prepared, but does not run until the node has a lease. Its task stays active meanwhile.
     Hold,
-    /// Ends; its files stay.
+    /// The container is stopped, and its files are kept.
     End,
-    /// Ends and goes, its anonymous volumes too if `volumes`.
+    /// The container is stopped and removed.
     Remove {
-        /// Remove anonymous volumes.
+        /// Whether to remove its anonymous volumes too.
         volumes: bool,
-        /// SIGKILL at once.
+        /// Whether to send `SIGKILL` immediately.
         force: bool,
     },
 }
 
-/// Where a container is in its life.
+/// The current lifecycle state of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// Only its record exists.
+    /// Only the container's record exists.
     #[default]
     New,
-    /// Being made ready.
+    /// The container's image, volumes and directories are being prepared.
     Preparing,
-    /// Can start.
+    /// The container is ready to start.
     Prepared,
-    /// Its process is being started.
+    /// The container's process is being started.
     Starting,
-    /// Its process runs.
+    /// The container's process is running.
     Running {
-        /// Of its first process.
+        /// The host PID of the init process.
         pid: u32,
-        /// When it began.
         started_at: Timestamp,
     },
-    /// Between two runs.
+    /// The container is waiting to be restarted.
     Waiting {
-        /// When the next begins.
+        /// The monotonic time of the restart.
         until: Duration,
     },
-    /// Ended, and rests.
+    /// The container has exited, and no restart is scheduled.
     Exited,
-    /// Could not be made ready.
+    /// Preparing the container failed.
     Rejected,
-    /// Its files are being removed.
+    /// The container's files are being removed.
     Removing,
-    /// Gone.
+    /// The container has been removed.
     Removed,
 }
 
-/// How a run ended.
+/// The exit status of a container run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// Code of the process, 128+n for a signal.
+    /// The process's exit code, or 128 plus the signal number.
     pub code: i32,
-    /// Killed for want of memory.
+    /// Whether the process was killed for running out of memory.
     pub oom_killed: bool,
-    /// Begin of the run.
     pub started_at: Timestamp,
-    /// Its end.
     pub finished_at: Timestamp,
 }
 
-/// What outlives a daemon of a [`Machine`](super::Machine).
+/// The part of the state machine that is persisted across daemon restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Saved {
-    /// Its goal.
     pub goal: Goal,
-    /// Whether it was made ready.
+    /// Whether the container has been prepared.
     pub prepared: bool,
-    /// Whether it could not be.
+    /// Whether preparing the container failed.
     pub rejected: bool,
-    /// Whether a run was about to begin.
+    /// Whether a run was about to start.
     pub pending: bool,
-    /// [`Machine::task_state`](super::Machine::task_state).
+    /// The furthest state that the task has reached.
     pub reached: TaskState,
-    /// A user has stopped it.
+    /// Whether a user has stopped the container.
     pub stopped: bool,
-    /// Number of the last run; 0 before the first.
+    /// The number of the last run, or 0 before the first.
     pub generation: u64,
-    /// Restarts by policy in a row.
+    /// The number of consecutive restarts by the restart policy.
     pub attempts: u64,
-    /// Restarts by policy since a user, or a daemon at its start, has started it.
+    /// The number of restarts by the restart policy since a user or a starting daemon last started the container.
     pub restart_count: u32,
-    /// When those were that a policy with a window counts.
+    /// The times of recent restarts, for a restart policy with a window.
     pub restarted_at: Vec<Timestamp>,
-    /// Restarts of the intent that are done.
+    /// The number of user-requested restarts that have been performed.
     pub restarts_done: u64,
-    /// How the last run ended.
+    /// The exit status of the last run.
     pub last_exit: Option<Exit>,
-    /// What went wrong last.
+    /// The most recent error.
     pub error: Option<String>,
-    /// The verdict of the last probe.
+    /// The health status after the last probe.
     pub health: Health,
-    /// How many commands after the start of the present run have passed.
+    /// The number of `post_start` hooks of the current run that have passed.
     pub post_started: u32,
-    /// How many commands before its stop signal have ended.
+    /// The number of `pre_stop` hooks of the current run that have finished.
     pub pre_stopped: u32,
-    /// The last run was ended as its health check failed.
+    /// Whether the last run was stopped for being unhealthy.
     pub ailed: bool,
-    /// A command after the start of the present run has failed.
+    /// Whether a `post_start` hook of the current run has failed.
     pub spoiled: bool,
-    /// A user's signal has asked the present run to end.
+    /// Whether a user has sent a termination signal to the current run.
     pub dismissed: bool,
 }

@@ -1,27 +1,27 @@
-//! How a user has a container end.
+//! Handles a user's requests to stop or kill a container.
 
 use model::TaskState;
 
 use super::{Machine, Stage, StopOptions};
 
 impl Machine {
-    /// A user stops it, or kills its present run.
+    /// Handles a user's request to stop the container or to kill its current run.
     pub(super) fn stop(&mut self, options: StopOptions) {
         let runs = matches!(self.stage, Stage::Starting | Stage::Running { .. });
         if options.is_kill() && !runs {
             return self.dismiss();
         }
-        // As in Docker, a kill takes no restart back that is under way: that one only comes earlier.
+        // As in Docker, a kill does not cancel a restart in progress. It only makes the restart happen sooner.
         if !(options.is_kill() && self.rerun) {
             let was_stopped = std::mem::replace(&mut self.stopped, true) && !self.dismissed;
             self.rerun = false;
             self.dismissed = options.is_kill() && !was_stopped;
         }
-        // A new request sends its own signal, as a second `docker stop` does.
+        // Every request sends a new signal, as a second `docker stop` does.
         (self.options, self.ending) = (options, None);
     }
 
-    /// A user's signal has asked it to end. What has ended by itself meanwhile is none of its business.
+    /// Handles a termination signal from a user. It has no effect on a container that has already stopped for good.
     pub(super) fn dismiss(&mut self) {
         match self.stage {
             Stage::Waiting { .. } if self.policy.heeds_signals() => {

@@ -27,11 +27,11 @@ fn policy(condition: RestartCondition) -> Policy {
     }
 }
 
-/// A machine with its clock; events take no time.
+/// A state machine with a simulated clock. Events take no time.
 struct Life {
     machine: Machine,
     at: Duration,
-    /// By how many nanoseconds somebody has set the clock.
+    /// The number of nanoseconds by which the wall clock has been shifted.
     set_by: i64,
 }
 
@@ -173,7 +173,7 @@ fn a_user_stops_starts_and_restarts_the_same_container() {
     assert_eq!(life.exited(0), [Action::Start { generation: 3 }]);
     assert_eq!(life.machine.restarts_done(), 4);
     life.started();
-    // The options were that restart's only.
+    // The stop options applied only to that restart.
     assert_eq!(life.step(Event::Goal(Goal::End)), [Action::Signal(15)]);
     life.exited(0);
     assert_eq!(life.machine.task_state(), TaskState::Shutdown);
@@ -275,7 +275,7 @@ fn health_is_probed_while_it_runs() {
     let probe = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() };
     life.step(Event::Probed(probe));
     assert_eq!(life.machine.health(), model::Health::Healthy);
-    // The next daemon keeps the verdict until it has probed.
+    // The next daemon keeps the saved health status until its first probe.
     let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert!(matches!(next.step(event, now(life.at))[..], [Action::Probe(_)]));
@@ -334,7 +334,7 @@ proptest! {
         }
     }
 
-    /// Whatever has happened, and wherever a daemon died, asking for removal ends in it.
+    /// A removal request always ends in removal, whatever happened before and wherever the daemon died.
     #[test]
     fn a_removal_is_always_carried_out(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40), restart: bool) {
         let mut life = Life::new(policy(RestartCondition::Always), goal);
@@ -426,13 +426,13 @@ fn it_counts_as_started_when_its_hooks_have_passed() {
     assert_eq!(life.machine.task_state(), TaskState::Starting);
     assert_eq!(life.step(Event::Tick), []);
     assert_eq!(life.hooked(Turn::PostStart, 0, HookEnd::Passed), [hook(Turn::PostStart, 1)]);
-    // The next daemon goes on with the hook that was under way.
+    // The next daemon reruns the hook that was in progress.
     let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(life.at)), [hook(Turn::PostStart, 1)]);
     assert_eq!(life.hooked(Turn::PostStart, 1, HookEnd::Passed), []);
     assert_eq!(life.machine.task_state(), TaskState::Running);
-    // Each run has its own.
+    // The hooks run again for each run.
     life.exited(1);
     life.step(Event::Adopted { restarts: 0 });
     assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 2 }]);
@@ -453,7 +453,7 @@ fn a_hook_that_fails_after_the_start_fails_the_container_for_good() {
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(life.at)), [Action::Signal(15)]);
     assert_eq!(life.after(10 * SECOND), [Action::Kill]);
-    // Who restarts it now is heard by the task that takes the container over.
+    // A restart requested now is handled by the task that adopts the container.
     let restart = Event::Restart { count: Some(1), options: StopOptions::default() };
     assert_eq!(life.step(restart), []);
     assert_eq!(life.exited(137), []);
@@ -466,7 +466,7 @@ fn a_hook_that_fails_after_the_start_fails_the_container_for_good() {
 #[test]
 fn a_hook_that_is_cut_off_leaves_the_rest_to_the_restart_policy() {
     for (condition, stage_rests) in [(RestartCondition::Always, false), (RestartCondition::No, true)] {
-        // The hook or the container may be told of first.
+        // Either the hook's exit or the container's may be reported first.
         for hook_first in [true, false] {
             let mut life = Life::starting(Policy { hooks: Hooks { post_start: 1, pre_stop: 1 }, ..policy(condition) });
             life.started();
@@ -504,7 +504,7 @@ fn hooks_come_before_the_stop_signal_and_the_grace_period_after_them() {
 #[test]
 fn another_grace_period_counts_after_the_hooks() {
     let brief = StopOptions { grace: Some(SECOND), ..StopOptions::default() };
-    // `stop -t 1` says it second, `restart -t 1` first.
+    // `stop -t 1` sends the custom grace period second, and `restart -t 1` sends it first.
     let mut life = Life::running(with_hooks(0, 1));
     life.step(Event::Stop(StopOptions::default()));
     assert_eq!(life.step(Event::Stop(brief)), [], "the hook goes on");

@@ -1,10 +1,9 @@
-//! The columns of ps(1) and what stands in them. Pure.
+//! The columns of ps(1) and how their values are formatted. Pure.
 
 use super::process::{Host, Process};
 
-/// One column.
+/// A column of ps(1) output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // ps(1) says it
 pub enum Column {
     Args,
     Comm,
@@ -39,7 +38,7 @@ pub enum Column {
     Wchan,
 }
 
-/// Names as in `-o`, and the title.
+/// Each column with its names for `-o` and its default header.
 const NAMES: &[(Column, &[&str], &str)] = &[
     (Column::Args, &["args", "command", "cmd"], "COMMAND"),
     (Column::Comm, &["comm", "ucmd", "ucomm"], "COMMAND"),
@@ -74,22 +73,21 @@ const NAMES: &[(Column, &[&str], &str)] = &[
     (Column::Wchan, &["wchan"], "WCHAN"),
 ];
 
-/// Seconds of a day.
 const DAY: u64 = 86_400;
 
 impl Column {
-    /// The column of this name.
+    /// Looks up a column by its `-o` name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         NAMES.iter().find(|(_, names, _)| names.contains(&name.as_str())).map(|(column, ..)| *column)
     }
 
-    /// What stands above it.
+    /// Returns the column's default header.
     pub fn title(self) -> &'static str {
         NAMES.iter().find(|(column, ..)| *column == self).map_or("", |(.., title)| title)
     }
 
-    /// What stands in it.
+    /// Formats the column's value for a process.
     pub fn cell(self, process: &Process, host: &Host) -> String {
         let age = host.uptime.saturating_sub(process.start_ticks / host.ticks);
         let cpu = process.cpu_ticks as f64 / host.ticks as f64 * 100.0 / age.max(1) as f64;
@@ -113,7 +111,7 @@ impl Column {
             Self::Pgid => process.pgid.to_string(),
             Self::Pid => process.pid.to_string(),
             Self::Ppid => process.ppid.to_string(),
-            // As procps turns the kernel's number: higher is more.
+            // Convert the kernel's value as procps does, so that a higher number means a higher priority.
             Self::Priority => (39 - process.priority).to_string(),
             Self::Processor => process.processor.to_string(),
             Self::Rss => (process.rss_pages * page_kib).to_string(),
@@ -133,7 +131,7 @@ impl Column {
     }
 }
 
-/// `[[DD-]HH:]MM:SS`.
+/// Formats an elapsed time as `[[DD-]HH:]MM:SS`.
 fn elapsed(seconds: u64) -> String {
     let (days, hours, minutes, rest) = (seconds / DAY, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     match (days, hours) {
@@ -143,7 +141,7 @@ fn elapsed(seconds: u64) -> String {
     }
 }
 
-/// `[DD-]HH:MM:SS`.
+/// Formats a CPU time as `[DD-]HH:MM:SS`.
 fn cpu_time(seconds: u64) -> String {
     let days = if seconds >= DAY { format!("{}-", seconds / DAY) } else { String::new() };
     format!("{days}{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
@@ -168,7 +166,7 @@ fn stat(process: &Process) -> String {
     text
 }
 
-/// The name of a terminal from its device number. (proc(5), tty_nr)
+/// Returns the name of a terminal from its device number (`tty_nr` in proc(5)).
 fn tty(device: u64) -> String {
     let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
     match major {

@@ -1,6 +1,8 @@
-//! What `ps` shows of a container's processes, read from /proc: no program of that name is needed on the host.
+//! Lists a container's processes like `ps`, by reading `/proc`. The host does not need a `ps` binary.
 //!
-//! - [`options`]: which columns the arguments mean · [`column`]: what stands in each, both pure · [`process`]: what /proc says
+//! - [`options`]: parses `ps` arguments into columns (pure).
+//! - [`column`]: formats each column (pure).
+//! - [`process`]: reads `/proc`.
 
 mod column;
 mod options;
@@ -13,16 +15,16 @@ pub use options::columns;
 
 use process::Host;
 
-/// A table.
+/// A table of processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
-    /// Its header.
+    /// The column headers.
     pub titles: Vec<String>,
-    /// A row for each process, by number.
+    /// One row per process, ordered by PID.
     pub rows: Vec<Vec<String>>,
 }
 
-/// These processes in these columns. One that ends meanwhile is left out.
+/// Lists the processes `pids` with the given columns. Processes that have exited in the meantime are skipped.
 pub fn list(columns: &[(Column, String)], pids: &BTreeSet<u32>) -> Listing {
     let host = Host::read();
     let processes = pids.iter().filter_map(|pid| process::read(*pid));

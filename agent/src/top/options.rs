@@ -1,4 +1,4 @@
-//! The arguments of ps(1) that have a meaning for one container: which columns, under which titles. Pure.
+//! Parses the ps(1) arguments that apply to one container into columns and their headers. Pure.
 
 use super::Column;
 use crate::{Error, Result};
@@ -9,7 +9,8 @@ fn titled(columns: &[Column]) -> Columns {
     columns.iter().map(|column| (*column, column.title().to_owned())).collect()
 }
 
-/// Those that ps(1) has a name for call the command and the user otherwise than a list of columns does.
+/// Adds the headers of the predefined ps(1) formats, which label the user and command columns differently than `-o`
+/// does.
 fn named(columns: &[Column]) -> Columns {
     let title = |column: &Column| match column {
         Column::User => "UID",
@@ -53,10 +54,10 @@ fn refuse(option: impl Into<String>, reason: &'static str) -> Error {
     Error::PsOption { option: option.into().chars().take(60).collect(), reason }
 }
 
-/// What the arguments ask for; none ask for `-ef`, as Docker does.
+/// Parses `ps` arguments into columns. No arguments means `-ef`, as in Docker.
 ///
 /// # Errors
-/// [`Error::PsOption`] for what isn't known, and for a list without the process id.
+/// Returns [`Error::PsOption`] for an unsupported option or column, or a column list without the PID.
 pub fn columns(args: &[String]) -> Result<Columns> {
     let mut found: Option<Columns> = None;
     let mut listed: Columns = Vec::new();
@@ -89,12 +90,14 @@ pub fn columns(args: &[String]) -> Result<Columns> {
     Ok(columns)
 }
 
-/// A word of letters; with an `o` among them, what follows it is a list of columns.
+/// Parses a group of single-letter options. If it contains `o`, returns the rest of the group, which starts a column
+/// list.
 fn letters_of<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> Result<Option<&'a str>> {
     for (index, letter) in letters.char_indices() {
         match (letter, dash) {
             ('o', _) => return Ok(Some(&letters[index + 1..])),
-            // Which processes to show, and how wide: all of the container, whole.
+            // These options select processes or the output width. All of the container's processes are always shown at
+            // full width.
             ('e' | 'A' | 'a' | 'x' | 'w' | 'd', true) | ('a' | 'x' | 'w', false) => {
                 found.get_or_insert_with(plain);
             }
@@ -115,7 +118,7 @@ fn letters_of<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> 
     Ok(None)
 }
 
-/// `pid,user,args`, or one column with a title of its own: `pid=PROCESS`.
+/// Parses a column list such as `pid,user,args`, or a column with a custom header such as `pid=PROCESS`.
 fn list_of(list: &str, columns: &mut Columns) -> Result<()> {
     if list.is_empty() {
         return Err(refuse("-o", "a list of columns must follow"));
@@ -125,7 +128,7 @@ fn list_of(list: &str, columns: &mut Columns) -> Result<()> {
         let end = rest.find([',', '=']).unwrap_or(rest.len());
         let (name, after) = rest.split_at(end);
         let column = Column::named(name).ok_or_else(|| refuse(format!("-o {name}"), "this column is not known"))?;
-        // A title goes to the end of its argument, commas and all.
+        // A header extends to the end of the argument, including any commas.
         let title = after.strip_prefix('=');
         columns.push((column, title.unwrap_or(column.title()).to_owned()));
         rest = if title.is_some() { "" } else { after.trim_start_matches(',') };

@@ -1,13 +1,12 @@
-//! What /proc says of a process and of the host.
+//! Reads process and host information from `/proc`.
 
 use std::fs;
 use std::path::Path;
 
 use model::Timestamp;
 
-/// One process. (proc(5), /proc/PID/stat)
+/// Information about one process, mostly from `/proc/PID/stat` (proc(5)).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // proc(5) says it
 pub struct Process {
     pub pid: u32,
     pub ppid: u32,
@@ -20,7 +19,7 @@ pub struct Process {
     pub uid: u32,
     pub gid: u32,
     pub comm: String,
-    /// Empty for one that has none, as a zombie.
+    /// The command line, or empty if the process has none, as with a zombie.
     pub args: String,
     pub cpu_ticks: u64,
     pub start_ticks: u64,
@@ -33,32 +32,32 @@ pub struct Process {
     pub wchan: String,
 }
 
-/// The host, as far as columns need it.
+/// The host information needed to format `ps` columns.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
-    /// Seconds since it started.
+    /// Seconds since boot.
     pub uptime: u64,
-    /// When it started, in seconds since the epoch.
+    /// The boot time in seconds since the Unix epoch.
     pub booted_at: u64,
-    /// Clock ticks in a second.
+    /// Clock ticks per second.
     pub ticks: u64,
-    /// Bytes.
+    /// The page size in bytes.
     pub page_size: u64,
-    /// Of memory.
+    /// Total memory in KiB.
     pub memory_kib: u64,
     users: Vec<(u32, String)>,
     groups: Vec<(u32, String)>,
 }
 
-/// When something began, in UTC: the zone that Orca prints everywhere.
+/// A process start time, formatted in UTC like all times that Orca prints.
 pub struct Moment(Timestamp);
 
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-/// 1 January 1970 was the first of these.
+/// Weekday names, starting with Thursday because 1 January 1970 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 
 impl Moment {
-    /// Year, month, day and `HH:MM:SS`, from `YYYY-MM-DDTHH:MM:SS…`.
+    /// Splits the time into year, month name, day and `HH:MM:SS`.
     fn parts(&self) -> (String, &'static str, String, String) {
         let text = self.0.to_rfc3339();
         let part = |from: usize, to: usize| text.get(from..to).unwrap_or_default().to_owned();
@@ -66,13 +65,13 @@ impl Moment {
         (part(0, 4), month.copied().unwrap_or("???"), part(8, 10), part(11, 19))
     }
 
-    /// `15:04`, or `Nov27` for one of an earlier day.
+    /// Formats the time as `15:04` if `today` is set, or else as `Nov27`.
     pub fn short(&self, today: bool) -> String {
         let (_, month, day, time) = self.parts();
         if today { time.get(..5).unwrap_or(&time).to_owned() } else { format!("{month}{day}") }
     }
 
-    /// `Fri Nov 27 15:04:05 2026`.
+    /// Formats the time as `Fri Nov 27 15:04:05 2026`.
     pub fn long(&self) -> String {
         let (year, month, day, time) = self.parts();
         let days = usize::try_from(self.0.0 / 86_400_000_000_000).unwrap_or(0);
@@ -81,7 +80,7 @@ impl Moment {
 }
 
 impl Host {
-    /// This host now.
+    /// Reads the current host information.
     pub fn read() -> Self {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let first = |text: &str, key: &str| {
@@ -100,24 +99,24 @@ impl Host {
         }
     }
 
-    /// The user's name on this host, or its number.
+    /// Returns the host's name for a UID, or the number if it has no name.
     pub fn user(&self, id: u32) -> String {
         name_of(&self.users, id)
     }
 
-    /// The group's name on this host, or its number.
+    /// Returns the host's name for a GID, or the number if it has no name.
     pub fn group(&self, id: u32) -> String {
         name_of(&self.groups, id)
     }
 
-    /// The moment that is so many ticks after the host's start.
+    /// Converts a number of clock ticks since boot to a start time.
     pub fn moment(&self, ticks: u64) -> Moment {
         let seconds = self.booted_at.saturating_add(ticks / self.ticks);
         Moment(Timestamp(i64::try_from(seconds.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX)))
     }
 }
 
-/// Numbers and names of passwd(5) and group(5): the third field and the first.
+/// Parses passwd(5) or group(5) text into pairs of ID (third field) and name (first field).
 fn names(text: &str) -> Vec<(u32, String)> {
     let entry = |line: &str| {
         let mut fields = line.split(':');
@@ -131,7 +130,7 @@ fn name_of(names: &[(u32, String)], id: u32) -> String {
     names.iter().find(|(known, _)| *known == id).map_or_else(|| id.to_string(), |(_, name)| name.clone())
 }
 
-/// A process, unless it has gone.
+/// Reads a process's information, or returns `None` if it has exited.
 pub fn read(pid: u32) -> Option<Process> {
     let dir = Path::new("/proc").join(pid.to_string());
     let stat = fs::read_to_string(dir.join("stat")).ok()?;
@@ -145,12 +144,12 @@ pub fn read(pid: u32) -> Option<Process> {
     Some(process)
 }
 
-/// The fields of `/proc/PID/stat`; the second is in parentheses and may hold anything.
+/// Parses `/proc/PID/stat`. The second field is in parentheses and may contain any character.
 fn parse(stat: &str) -> Option<Process> {
     let (pid, rest) = stat.split_once(" (")?;
     let (comm, rest) = rest.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-    // The first of these is the third field.
+    // `fields` starts at field 3 in the numbering of proc(5).
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or("0");
     let unsigned = |number: usize| field(number).parse::<u64>().unwrap_or(0);
     let id = |number: usize| field(number).parse::<u32>().unwrap_or(0);
@@ -177,12 +176,12 @@ fn parse(stat: &str) -> Option<Process> {
     })
 }
 
-/// The second number of a line of `/proc/PID/status`.
+/// Returns the effective ID, which is the second number on the `key` line of `/proc/PID/status`.
 fn effective(status: &str, key: &str) -> Option<u32> {
     status.lines().find_map(|line| line.strip_prefix(key))?.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// Arguments are ended by zero bytes; what would move a cursor is shown as `?`.
+/// Joins a NUL-separated command line with spaces. Control characters are replaced with `?`.
 fn arguments(cmdline: &[u8]) -> String {
     let text = String::from_utf8_lossy(cmdline);
     let words = text

@@ -1,5 +1,5 @@
-//! What must change on this node: assignments against containers. Pure, total and idempotent: carried out or cut off half
-//! way, the next call asks for what is left.
+//! Reconciles this node's containers with its assignments. Pure. Reconciliation is total and idempotent: if its actions
+//! are interrupted, the next call returns the remaining ones.
 
 #[cfg(test)]
 mod tests;
@@ -10,76 +10,60 @@ use model::{Assignments, ContainerId, RunIntent, Task, TaskId, TaskState, Timest
 
 use crate::task::Goal;
 
-/// What a manager's tasks have on this node.
+/// The observed state of the tasks on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The containers of tasks, and standalone ones that have the name of one.
+    /// The containers of tasks, plus standalone containers that have the name of a task.
     pub containers: BTreeMap<ContainerId, ObservedContainer>,
-    /// Last reports of tasks that have no container: rejected before there was one, or removed.
+    /// The last reported states of tasks without a container, which were either rejected before creation or removed.
     pub reports: BTreeMap<TaskId, TaskState>,
-    /// The node has a lease.
+    /// Whether the node has a lease.
     pub leased: bool,
 }
 
-/// A container as far as assignments concern it.
+/// The state of a container that is relevant to reconciliation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedContainer {
-    /// Its name.
     pub name: String,
-    /// Whose it is; `None`: standalone.
+    /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskId>,
-    /// What is wanted of it.
     pub goal: Goal,
-    /// The intent that was last handed to it.
+    /// The run request that was last applied to the container.
     pub intent: RunIntent,
-    /// Nothing of it runs or is about to.
+    /// Whether the container is neither running nor about to run.
     pub at_rest: bool,
-    /// Its anonymous volumes stay for the next container in its place.
+    /// Whether the container's anonymous volumes are kept for the next container in its slot.
     pub keeps_volumes: bool,
 }
 
-/// One change.
+/// A change needed to make the containers match the assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Make a container for the task.
+    /// Create a container for the task.
     Create(TaskId),
-    /// The task takes over the container of the one that it continues.
-    Adopt {
-        /// Which task.
-        task: TaskId,
-        /// Which container.
-        container: ContainerId,
-    },
-    /// Another goal.
-    SetGoal {
-        /// Of which container.
-        container: ContainerId,
-        /// Which goal.
-        goal: Goal,
-    },
-    /// Another intent.
-    SetIntent {
-        /// Of which container.
-        container: ContainerId,
-        /// Which intent.
-        intent: RunIntent,
-    },
-    /// The task has no container any more: say so.
+    /// Transfer a container from a task's predecessor to the task.
+    Adopt { task: TaskId, container: ContainerId },
+    /// Change a container's desired state.
+    SetGoal { container: ContainerId, goal: Goal },
+    /// Apply a user's stop, start or restart request to a container.
+    SetIntent { container: ContainerId, intent: RunIntent },
+    /// Report that a task without a container has shut down.
     ReportShutdown(TaskId),
-    /// The managers don't know the task any more.
+    /// Drop the report of a task that is no longer assigned.
     Forget(TaskId),
 }
 
-/// Managers may know of so many more reports than they have told: a daemon that starts leaves 2^20 numbers out.
+/// Margin above a task's last known revision. Managers may have seen later revisions than their assignments show, and
+/// each daemon start skips 2^20 revisions.
 const ON_THE_WAY: u64 = 1 << 40;
 
-/// The number of a task's first report at this time: above what was said of it before, as by an earlier daemon of a container that is
-/// gone, also where the clock was set back since. Managers pass over lower ones.
+/// Returns the revision for a task's first status report. Managers ignore lower revisions, so it exceeds all earlier
+/// ones, including those of a previous daemon for a removed container, even if the clock was set back since.
 pub fn first_revision(task: &Task, now: Timestamp) -> u64 {
     u64::try_from(now.0).unwrap_or(1).max(task.status.revision.saturating_add(ON_THE_WAY))
 }
 
-/// What the container of a task is to become on a node that has a lease, or has none.
+/// Returns the desired state of a task's container, given whether the node has a lease.
 pub fn goal_of(task: &Task, leased: bool) -> Goal {
     match task.desired {
         TaskState::Remove | TaskState::Orphaned => removal(task.volumes_since.is_some()),
@@ -94,7 +78,7 @@ fn removal(keeps_volumes: bool) -> Goal {
     Goal::Remove { volumes: !keeps_volumes, force: false }
 }
 
-/// What must change so that the containers are what the assignments say.
+/// Returns the actions needed to make the containers match the assignments.
 pub fn reconcile(desired: &Assignments, observed: &Observed) -> Vec<Action> {
     let mut actions = Vec::new();
     let by_task: BTreeMap<TaskId, (&ContainerId, &ObservedContainer)> =
@@ -128,11 +112,11 @@ fn keep(task: &Task, (id, container): (ContainerId, &ObservedContainer), leased:
     if matches!(container.goal, Goal::Remove { .. }) {
         return;
     }
-    // The intent first: a container that its user has stopped must not begin for a moment.
+    // Apply the run request first, so that a container that a user stopped does not start briefly.
     if container.intent != task.intent && matches!(goal, Goal::Ready | Goal::Hold | Goal::Run) {
         actions.push(Action::SetIntent { container: id, intent: task.intent });
     }
-    // A new leader may not know yet that the task's end was told already.
+    // A new leader may not know yet that the task was already ordered to shut down.
     let ends = container.goal == Goal::End && matches!(goal, Goal::Ready | Goal::Hold | Goal::Run);
     if container.goal != goal && !ends {
         actions.push(Action::SetGoal { container: id, goal });
@@ -152,19 +136,19 @@ fn begin(
     }
     let continued = task.continues.and_then(|previous| by_task.get(&previous));
     if let Some((id, container)) = continued {
-        // What is going can't be taken over; the name is free once it is gone.
+        // A container that is being removed cannot be adopted. Its name becomes free once the removal completes.
         let going = matches!(container.goal, Goal::Remove { .. });
         return (!going).then_some(Action::Adopt { task: task.id, container: **id });
     }
     match observed.containers.iter().find(|(_, container)| container.name == task.name) {
         None => Some(Action::Create(task.id)),
         Some((_, holder)) if matches!(holder.goal, Goal::Remove { .. }) => None,
-        // The remains of an earlier task of the same name make room.
+        // Remove the stopped container of an earlier task with the same name.
         Some((id, holder)) if holder.task.is_some() && holder.at_rest => {
             Some(Action::SetGoal { container: *id, goal: removal(holder.keeps_volumes) })
         }
-        // An earlier task's container that still runs: its own desired state ends it. A standalone one makes the creation
-        // fail, with its name in the message.
+        // Wait for an earlier task's running container, which its own desired state will stop. If a standalone
+        // container has the name, let the creation fail with an error that names it.
         Some((_, holder)) => holder.task.is_none().then_some(Action::Create(task.id)),
     }
 }

@@ -127,14 +127,14 @@ fn a_name_is_waited_for() {
         observed([(id(1), holder)])
     };
     let with_old = |state| desired([new.clone(), task(1, "web-1", state)]);
-    // It is being removed.
+    // The name's holder is being removed.
     assert_eq!(reconcile(&with_old(TaskState::Remove), &holder(REMOVE, true)), []);
-    // It still ends.
+    // The holder is still stopping.
     assert_eq!(reconcile(&with_old(TaskState::Shutdown), &holder(Goal::End, false)), []);
-    // It has ended.
+    // The holder has stopped.
     let room = [Action::SetGoal { container: id(1), goal: REMOVE }];
     assert_eq!(reconcile(&with_old(TaskState::Shutdown), &holder(Goal::End, true)), room);
-    // A standalone container's name is an error, which the creation gives.
+    // A conflict with a standalone container is reported when the creation fails.
     let standalone = observed([(id(1), container("web-1", None, Goal::Run))]);
     assert_eq!(reconcile(&desired([new.clone()]), &standalone), [Action::Create(new.id)]);
 }
@@ -146,7 +146,7 @@ fn a_container_is_taken_over_by_the_task_that_continues_it() {
     let now = observed([(id(1), container("web-1", Some(1), Goal::Run))]);
     let adopt = Action::Adopt { task: next.id, container: id(1) };
     assert_eq!(reconcile(&desired([next.clone()]), &now), std::slice::from_ref(&adopt));
-    // The old task may still be known.
+    // The predecessor may still be assigned.
     assert_eq!(reconcile(&desired([next, task(1, "web-1", TaskState::Running)]), &now), [adopt]);
 }
 
@@ -171,7 +171,7 @@ fn states() -> impl Strategy<Value = TaskState> {
     prop_oneof![Just(TaskState::Ready), Just(TaskState::Running), Just(TaskState::Shutdown), Just(TaskState::Remove)]
 }
 
-/// Carries actions out at once, as the shell would.
+/// Applies actions immediately, simulating the I/O layer.
 fn carry_out(observed: &mut Observed, desired: &Assignments, actions: &[Action]) {
     for action in actions {
         match action {
@@ -201,7 +201,7 @@ fn carry_out(observed: &mut Observed, desired: &Assignments, actions: &[Action])
             Action::Forget(task) => drop(observed.reports.remove(task)),
         }
     }
-    // What is to be removed goes.
+    // Complete all pending removals.
     let gone: Vec<_> =
         observed.containers.iter().filter(|(_, c)| matches!(c.goal, Goal::Remove { .. })).map(|(id, _)| *id).collect();
     for id in gone {
@@ -212,7 +212,7 @@ fn carry_out(observed: &mut Observed, desired: &Assignments, actions: &[Action])
 }
 
 proptest! {
-    /// Cut off anywhere and called again, it comes to rest, and then asks for nothing.
+    /// Reconciliation converges even if it is interrupted at any point, and then returns no actions.
     #[test]
     fn it_converges_and_is_idempotent(
         tasks in proptest::collection::btree_map(0u8..6, (0u8..4, states(), any::<bool>(), proptest::option::of(0u8..6)), 0..6),

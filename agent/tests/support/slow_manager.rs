@@ -1,4 +1,4 @@
-//! A manager that assigns many tasks, and then reads nothing for a while.
+//! A fake manager that assigns many tasks and then stops reading for a while.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,14 +23,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::until;
 
-/// So many tasks, each of which is refused for want of its image, in more words than fit on the way.
+/// The number of tasks. Each is rejected for a missing image, and together the error messages exceed the connection's
+/// buffers.
 const TASKS: u128 = 300;
 
 type Reply<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[derive(Default)]
 struct Manager {
-    /// It reads from then on.
+    /// Notified when the manager should start reading.
     reads: Notify,
     seen: Mutex<Seen>,
 }
@@ -38,13 +39,13 @@ struct Manager {
 #[derive(Default)]
 struct Seen {
     messages: usize,
-    /// By task: its last revision and state.
+    /// The last revision and state of each task.
     tasks: BTreeMap<String, (u64, u32)>,
     went_back: bool,
 }
 
 impl Seen {
-    /// Takes a message; whether all tasks are refused by now.
+    /// Records one message and returns whether all tasks have now been rejected.
     fn take(&mut self, reports: Vec<TaskReport>) -> bool {
         self.messages += 1;
         for report in reports {
@@ -110,7 +111,7 @@ impl Dispatcher for Slow {
             while let Ok(Some(AgentMessage { message })) = incoming.message().await {
                 let Some(FromAgent::Statuses(Statuses { reports })) = message else { continue };
                 if manager.seen.lock().unwrap().take(reports) && !std::mem::replace(&mut is_told, true) {
-                    // It wants none of them any more.
+                    // Unassign all tasks.
                     let _ = to.send(assignments(2, 0)).await;
                 }
             }
@@ -123,7 +124,7 @@ impl Dispatcher for Slow {
     }
 }
 
-/// The agent waits with its reports, and then tells what is so by now.
+/// Checks that the agent holds back reports while the manager is not reading, and then sends only the current statuses.
 pub async fn holds_nobody_up(agent: &Agent, socket: &Path) {
     let manager = Arc::new(Manager::default());
     let listener = UnixListener::bind(socket).unwrap();

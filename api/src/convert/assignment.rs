@@ -1,4 +1,4 @@
-//! Assignments and their differences.
+//! Conversions for assignments and assignment diffs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -193,7 +193,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             data_path_port,
             firewall,
         } = diff;
-        // Which port and which rules there are the difference says.
+        // The data path port and the firewall rules come from the diff's own fields, not from `upserts`.
         let model::Assignments {
             tasks,
             networks,
@@ -308,7 +308,7 @@ fn neighbour(wire: types::Neighbour) -> Result<(model::NodeId, Vec<model::Attach
     Ok((text("neighbour.node", node)?, all(attached)?))
 }
 
-/// A map by the id that each value holds; an id that comes twice is an error, for one of the two would be lost.
+/// Indexes `values` by id. A duplicate id is an error, because one of the values would be lost.
 fn keyed<K: Ord + Copy + ToString, V>(
     field: &'static str,
     values: Vec<V>,

@@ -1,4 +1,4 @@
-//! What makes nodes a cluster.
+//! Conversions for the cluster, its nodes, its CA and its firewall rules.
 
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl From<model::Cluster> for types::Cluster {
             id: id.to_string(),
             meta: Some(meta.into()),
             address_pools: wires(address_pools),
-            // A lone node's is as releases before clusters write it.
+            // Omit a default spec, so that a standalone node's state encodes as it did in releases without clustering.
             spec: (spec != model::ClusterSpec::default()).then(|| spec.into()),
             identity: identity.map(Into::into),
             removed: removed.into_iter().map(|(node, until)| (node.to_string(), until.0)).collect(),
@@ -107,12 +107,13 @@ impl TryFrom<types::FirewallRule> for model::FirewallRule {
     }
 }
 
-/// The usual port is as before there was a choice: absent.
+/// Encodes the data path port. The default port is encoded as 0 (absent), as it was before the port became
+/// configurable.
 fn port_or_zero(port: u16) -> u32 {
     if port == model::MESH_PORT { 0 } else { port.into() }
 }
 
-/// The port that a number means; 0 is the usual one.
+/// Decodes the data path port. 0 means the default port.
 fn data_path_port_of(number: u32) -> Result<u16, Error> {
     Ok(Some(port("data_path_port", number)?).filter(|port| *port != 0).unwrap_or(model::MESH_PORT))
 }
@@ -248,11 +249,13 @@ impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
 }
 
 impl control::UpdateClusterRequest {
-    /// These settings with what the request says of them. Beside single ones it has all as they are to be, for managers of releases that
-    /// know nothing else: those who know better leave that alone, as somebody else may have changed the rest meanwhile.
+    /// Applies the request to `before` and returns the new settings.
+    ///
+    /// A request carries both the individual changes and a complete `spec` for older managers. If any individual field
+    /// is set, `spec` is ignored, because another client may have changed the other settings in the meantime.
     ///
     /// # Errors
-    /// For settings that are none.
+    /// Returns an error if `spec` is invalid.
     pub fn changed(self, before: model::ClusterSpec) -> Result<model::ClusterSpec, Error> {
         let Self { spec, task_history, heartbeat, certificate_expiry, rebalance } = self;
         let says_some = Self { spec: None, ..self } != Self::default();

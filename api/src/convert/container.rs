@@ -1,4 +1,4 @@
-//! Containers.
+//! Conversions for container specs.
 
 use std::time::Duration;
 

@@ -1,21 +1,22 @@
-//! Namespaces and security options. What the first version of the wire could not say stands beside it as Docker's text.
+//! Conversions for namespace modes and security options. Modes that the first wire version cannot express are sent in
+//! an extra field, in Docker's syntax.
 
 use model::{IpcMode, NamespaceMode, PidMode};
 
 use super::{WireEnum, text};
 use crate::{Error, types};
 
-/// What the first version's field says.
+/// Returns the value of the legacy `pid` field.
 pub fn old_pid(mode: &PidMode) -> NamespaceMode {
     if *mode == PidMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
 }
 
-/// What the first version's field says.
+/// Returns the value of the legacy `ipc` field.
 pub fn old_ipc(mode: &IpcMode) -> NamespaceMode {
     if *mode == IpcMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
 }
 
-/// What it cannot say.
+/// Returns the value of the `pid_mode` field, which is empty if the legacy field can express the mode.
 pub fn pid_text(mode: &PidMode) -> String {
     match mode {
         PidMode::Private | PidMode::Host => String::new(),
@@ -23,7 +24,7 @@ pub fn pid_text(mode: &PidMode) -> String {
     }
 }
 
-/// What it cannot say.
+/// Returns the value of the `ipc_mode` field, which is empty if the legacy field can express the mode.
 pub fn ipc_text(mode: &IpcMode) -> String {
     match mode {
         IpcMode::Private | IpcMode::Host => String::new(),
@@ -31,7 +32,7 @@ pub fn ipc_text(mode: &IpcMode) -> String {
     }
 }
 
-/// Both fields together.
+/// Decodes the PID mode from the legacy `pid` field and `pid_mode`.
 pub fn pid(old: i32, mode: String) -> Result<PidMode, Error> {
     match (NamespaceMode::from_number("container.pid", old)?, mode.as_str()) {
         (NamespaceMode::Host, "") => Ok(PidMode::Host),
@@ -40,7 +41,7 @@ pub fn pid(old: i32, mode: String) -> Result<PidMode, Error> {
     }
 }
 
-/// Both fields together.
+/// Decodes the IPC mode from the legacy `ipc` field and `ipc_mode`.
 pub fn ipc(old: i32, mode: String) -> Result<IpcMode, Error> {
     match (NamespaceMode::from_number("container.ipc", old)?, mode.as_str()) {
         (NamespaceMode::Host, "") => Ok(IpcMode::Host),

@@ -1,4 +1,4 @@
-//! What managers remember of the past.
+//! Conversions for audit log events and stack releases.
 
 use model::Timestamp;
 

@@ -1,9 +1,10 @@
-//! Limits of CPU, memory, processes and block devices.
+//! Conversions for CPU, memory, process and block I/O limits.
 
 use super::{all, or_default, wires};
 use crate::{Error, types};
 
-/// Both directions from one list of what is the same on both sides. A field that is missing from it does not compile.
+/// Generates both conversions from one list of identical fields. A field that is missing from the list is a compile
+/// error.
 macro_rules! limits {
     ($($same:ident),*) => {
         impl From<model::Limits> for types::Limits {

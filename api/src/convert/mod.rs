@@ -1,14 +1,16 @@
-//! Model to wire and back. Both sides are taken apart field by field, so that a forgotten field does not compile.
+//! Conversions between model and wire types. Both sides are destructured field by field, so that a forgotten field does
+//! not compile.
 //!
-//! To the wire is `From` and cannot fail; from the wire is `TryFrom` with [`crate::Error`], which names the message, the field
-//! and what it holds. An absent part means its default only where an empty message would mean the same; an enum number that
-//! this version does not know is an error.
+//! Model to wire uses `From` and cannot fail. Wire to model uses `TryFrom` with [`crate::Error`], which names the
+//! message, the field and its value. An absent submessage gets its default only if an empty one would mean the same. An
+//! unknown enum number is an error.
 //!
-//! - `container`, `isolation`, `mount`, `resources`, `limits`: what a container is made from
-//! - `network`, `service`, `secret`: what users declare
-//! - `object`, `task`, `assignment`: what the store holds and agents are sent
-//! - `cluster`: what makes nodes a cluster; `journal`: what managers remember
-//! - `plain`: messages whose fields stand on both sides as they are
+//! - `container`, `security`, `mount`, `resources`, `limits`: container specs
+//! - `network`, `service`, `secret`: user-specified specs
+//! - `object`, `task`, `assignment`: store objects and agent assignments
+//! - `cluster`: nodes and cluster settings
+//! - `audit`: the audit log and stack releases
+//! - `macros`: messages whose fields are identical on both sides
 
 mod assignment;
 mod cluster;
@@ -31,7 +33,7 @@ use std::time::Duration;
 
 use crate::Error;
 
-/// Converts a list; the first error ends it.
+/// Converts a list of wire values to model values, stopping at the first error.
 fn all<W, M>(items: impl IntoIterator<Item = W>) -> Result<Vec<M>, Error>
 where
     M: TryFrom<W, Error = Error>,
@@ -51,22 +53,22 @@ where
     map.into_iter().map(|(key, value)| Ok((key, value.try_into()?))).collect()
 }
 
-/// A list whose absence means something else than its being empty.
+/// Wraps a list in a message, for fields where an absent list differs from an empty one.
 fn list(values: Vec<String>) -> crate::types::StringList {
     crate::types::StringList { values }
 }
 
-/// A part that must be there.
+/// Converts a required submessage. Returns [`Error::Missing`] if it is absent.
 fn required<W, M: TryFrom<W, Error = Error>>(part: Option<W>, name: &'static str) -> Result<M, Error> {
     part.ok_or(Error::Missing(name))?.try_into()
 }
 
-/// A part whose absence means its default.
+/// Converts an optional submessage, using the default if it is absent.
 fn or_default<W, M: TryFrom<W, Error = Error> + Default>(part: Option<W>) -> Result<M, Error> {
     part.map_or_else(|| Ok(M::default()), M::try_from)
 }
 
-/// An id, an address, a subnet: what stands on the wire as its text.
+/// Parses a field that is encoded as a string, such as an id, an address or a subnet.
 fn text<T: FromStr>(field: &'static str, text: String) -> Result<T, Error> {
     text.parse().map_err(|_| Error::invalid(field, text))
 }
@@ -83,7 +85,7 @@ fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
-/// Nanoseconds; 584 years are enough.
+/// Converts a duration to nanoseconds, saturating at about 584 years.
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -92,7 +94,7 @@ fn port(field: &'static str, number: u32) -> Result<u16, Error> {
     u16::try_from(number).map_err(|_| Error::invalid(field, number))
 }
 
-/// Joins the model's and the wire's enum of one name, variant by variant.
+/// Implements conversions between a model enum and the wire enum of the same name, variant by variant.
 macro_rules! enums {
     ($($name:ident { $($variant:ident),+ $(,)? })+) => {$(
         impl From<model::$name> for crate::types::$name {
@@ -125,11 +127,11 @@ macro_rules! enums {
     )+};
 }
 
-/// An enum that stands on the wire as a number.
+/// A model enum that is encoded as a number on the wire.
 trait WireEnum: Sized {
-    /// The value of `number` in `field`; a number that this version does not know is an error, never a default.
+    /// Converts the wire `number` of `field`. An unknown number is an error and never falls back to a default.
     fn from_number(field: &'static str, number: i32) -> Result<Self, Error>;
-    /// Its number on the wire.
+    /// Returns the number that represents the variant on the wire.
     fn number(self) -> i32;
 }
 

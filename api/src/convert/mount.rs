@@ -1,4 +1,4 @@
-//! Mounts, volumes and files that Orca puts into containers.
+//! Conversions for mounts, volumes, and secret and config files.
 
 use super::{WireEnum, optional_text, or_default, required};
 use crate::{Error, types};

@@ -1,4 +1,4 @@
-//! Networks, attachments and ports.
+//! Conversions for networks, attachments and ports.
 
 use super::{WireEnum, all, optional_text, port, strings, text, texts, wires};
 use crate::{Error, types};

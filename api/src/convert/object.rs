@@ -1,4 +1,4 @@
-//! Objects of the store.
+//! Conversions for store objects.
 
 use model::Timestamp;
 
@@ -118,7 +118,7 @@ impl TryFrom<types::Projects> for model::Projects {
 
     fn try_from(projects: types::Projects) -> Result<Self, Error> {
         let types::Projects { networks, secrets, configs, services, tasks, firewall, releases } = projects;
-        // Any node may send them, and to put them in order takes the square of their number.
+        // Any node can send these rules, and sorting them takes quadratic time.
         if firewall.len() > model::FIREWALL_RULES {
             return Err(Error::invalid("projects.firewall", format!("{} rules", firewall.len())));
         }

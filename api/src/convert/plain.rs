@@ -1,8 +1,9 @@
-//! Messages whose fields have the same name and type on both sides.
+//! Conversions for messages whose fields have the same names and types in the model and on the wire.
 
 use crate::{Error, types};
 
-/// Copies the named fields both ways; a field of either side that is not named does not compile.
+/// Generates conversions that copy the listed fields in both directions. An unlisted field on either side is a compile
+/// error.
 macro_rules! same_fields {
     ($($name:ident { $($field:ident),+ $(,)? })+) => {$(
         impl From<model::$name> for types::$name {

@@ -1,4 +1,4 @@
-//! Health checks, limits, restart policy and logs.
+//! Conversions for health checks, resources, restart policies and logging.
 
 use std::time::Duration;
 

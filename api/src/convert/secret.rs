@@ -1,4 +1,4 @@
-//! Secrets, and what `Debug` may show of the messages that hold their content.
+//! Conversions for secrets, and redacting `Debug` implementations for messages that contain secret data.
 
 use std::fmt;
 
@@ -48,7 +48,7 @@ impl fmt::Debug for types::SecretSpec {
     }
 }
 
-/// Messages that are about a key and little else.
+/// Implements `Debug` to print only the type name, for messages that consist mostly of a key.
 macro_rules! hidden {
     ($($message:path),+) => {
         $(impl fmt::Debug for $message {
@@ -68,7 +68,7 @@ hidden!(
 
 impl fmt::Debug for crate::image::BuildStart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Arguments of builds are where people put what they should not.
+        // Omit the build arguments, because users often put secrets in them.
         f.debug_struct("BuildStart").field("name", &self.name).field("target", &self.target).finish_non_exhaustive()
     }
 }
@@ -126,7 +126,7 @@ impl fmt::Debug for crate::image::Credentials {
     }
 }
 
-/// Content of which only the length is shown.
+/// A byte slice whose `Debug` output shows only its length.
 pub(super) struct Hidden<'a>(pub(super) &'a [u8]);
 
 impl fmt::Debug for Hidden<'_> {

@@ -1,4 +1,4 @@
-//! Services and stacks.
+//! Conversions for services and stacks.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
     }
 }
 
-/// Absent where nothing is asked for.
+/// Encodes a load-balancing policy. The default policy is omitted.
 pub(super) fn balancing_wire(balancing: model::Balancing) -> Option<types::Balancing> {
     let model::Balancing { affinity, local_first } = balancing;
     (affinity || local_first).then_some(types::Balancing { affinity, local_first })

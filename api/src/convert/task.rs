@@ -1,4 +1,4 @@
-//! Tasks and what agents report of them.
+//! Conversions for tasks and task statuses.
 
 use std::sync::Arc;
 

@@ -1,20 +1,20 @@
-//! As much of DER (X.690) as certificates, and requests for them, are made of. Pure.
+//! The subset of DER (X.690) that certificates and CSRs need. Pure.
 
-/// The tag of a sequence.
+/// The tag of a `SEQUENCE`.
 pub const SEQUENCE: u8 = 0x30;
-/// The tag of a string of bits, which begins with how many of them are cut off.
+/// The tag of a `BIT STRING`. Its content starts with the number of unused bits.
 pub const BITS: u8 = 3;
 /// `ecdsa-with-SHA256` (RFC 5758, 3.2).
 pub const ECDSA_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
-/// A key on `prime256v1` (RFC 5480, 2.1.1).
+/// The algorithm identifier of a `prime256v1` public key (RFC 5480, 2.1.1).
 pub const P256: &[u8] =
     &[0x30, 19, 6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 
-/// A value that holds these parts.
+/// Encodes a value with the given tag, whose content is the concatenation of `parts`.
 pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
-    // A length over 127 is written behind the number of its bytes.
+    // A length over 127 uses the long form: the number of length bytes, then the length.
     match u8::try_from(length) {
         Ok(short @ 0..0x80) => bytes.push(short),
         _ => {
@@ -27,7 +27,8 @@ pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The first of some values: all of it, its content, and what follows; `None` for what is no DER.
+/// Splits off the first value. Returns the complete value, its content and the remaining bytes, or `None` if the input
+/// is not valid DER.
 pub fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&[_, first], rest) = bytes.split_first_chunk()?;
     let (length, rest) = match first {
@@ -43,7 +44,7 @@ pub fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((&bytes[..bytes.len() - after.len()], content, after))
 }
 
-/// Values that follow one another.
+/// Splits `bytes` into consecutive values. Returns `None` if the input is not valid DER.
 pub fn values(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut all = Vec::new();
     while !bytes.is_empty() {

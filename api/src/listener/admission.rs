@@ -20,14 +20,14 @@ use super::throttle::Throttle;
 
 /// Length of the kernel's accept queue. Tokio's default of 128 drops SYNs when a cluster reconnects.
 const BACKLOG: i32 = 4096;
-/// Pause after a failed `accept`, which would otherwise fail again at once.
+/// The delay after a failed `accept`, which would otherwise fail again immediately.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
 type Pools = BTreeMap<&'static str, Pool<Arc<Connection>>>;
 
 /// Admission control for one service, which may listen on several sockets.
 pub struct Admission {
-    /// The service, for logs.
+    /// The service name, for logs.
     name: &'static str,
     limits: fn(Stage) -> Limits,
     pools: Mutex<Pools>,
@@ -73,7 +73,8 @@ impl Admission {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // On a listening socket this only changes the backlog, and the shorter one still works.
+        // On a socket that is already listening, this only changes the backlog. If it fails, the shorter backlog still
+        // works.
         let _ = rustix::net::listen(&listener, BACKLOG);
         loop {
             match listener.accept().await {
@@ -87,7 +88,8 @@ impl Admission {
                             () = slot.closed() => {}
                         }
                     });
-                    // Lets the new connection advance, and an evicted one release its descriptor, before the next.
+                    // Let the new connection make progress, and an evicted one release its descriptor, before accepting
+                    // the next.
                     tokio::task::yield_now().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -108,7 +110,7 @@ impl Admission {
         slot
     }
 
-    /// Logs a failed `accept`. If descriptors ran out, takes some back from unauthenticated peers.
+    /// Logs a failed `accept`. If file descriptors are exhausted, closes some unauthenticated connections.
     pub(super) fn recover(&self, error: &io::Error) {
         const RECLAIMED: usize = 16;
         if let Some(count) = self.accept_errors.count(Instant::now()) {
@@ -129,7 +131,7 @@ impl Admission {
     }
 }
 
-/// A handle to a connection's place in its [`Admission`]. It does not keep the connection open.
+/// A handle to a connection's entry in its [`Admission`]. It does not keep the connection open.
 #[derive(Clone)]
 pub struct Slot {
     admission: Arc<Admission>,
@@ -207,14 +209,14 @@ impl Slot {
         self.connection.bytes_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
-    /// Frees the connection's place for good.
+    /// Removes the connection from its pool and marks it as closed.
     pub(super) fn close(&self) {
         let mut pools = self.admission.pools();
         self.leave(&mut pools);
         self.connection.place.send_replace(None);
     }
 
-    /// Takes the connection out of its pool. Returns `false` if it is closed.
+    /// Removes the connection from its pool. Returns `false` if it is already closed.
     fn leave(&self, pools: &mut Pools) -> bool {
         let Some(place) = *self.connection.place.borrow() else { return false };
         if let Some(pool) = pools.get_mut(place.stage.name()) {

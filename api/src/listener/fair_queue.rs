@@ -18,19 +18,19 @@ pub struct FairQueue {
     running: Semaphore,
 }
 
-/// Permission to do one piece of work. Dropping it admits the next.
+/// A permit to run one unit of work. Dropping it admits the next waiter.
 pub struct Turn<'a> {
     _permits: [Option<SemaphorePermit<'a>>; 2],
 }
 
 impl FairQueue {
-    /// Creates a queue that grants `concurrency` turns at a time.
+    /// Creates a queue that grants at most `concurrency` permits at a time.
     pub fn new(concurrency: usize) -> Self {
         let lanes = (0..LANES).map(|_| Semaphore::new(concurrency)).collect();
         Self { hasher: RandomState::new(), lanes, running: Semaphore::new(concurrency) }
     }
 
-    /// Waits for the turn of a request from `source`.
+    /// Waits for a permit for a request from `source`.
     pub async fn turn(&self, source: IpAddr) -> Turn<'_> {
         // The semaphores are never closed.
         let lane = self.lanes[self.lane(source)].acquire().await.ok();

@@ -1,8 +1,9 @@
-//! Accepts TCP connections and bounds what each peer can hold. Every TCP listener of the daemon and of
+//! Accepts TCP connections and bounds the resources that each peer can hold. Every TCP listener of the daemon and of
 //! `orca registry serve` is built on [`Admission`] (ADR 48).
 //!
-//! A connection moves through [`Stage`]s as it proves more about itself. Each stage has its own pool, deadline and byte
-//! limit. A full pool evicts a connection and never refuses the new one, so holding connections blocks nobody.
+//! A connection moves through [`Stage`]s as it authenticates. Each stage has a separate pool, deadline and byte limit.
+//! A full pool evicts an existing connection instead of refusing the new one, so an attacker cannot block other peers
+//! by holding connections open.
 
 mod admission;
 mod fair_queue;

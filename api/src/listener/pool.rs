@@ -8,12 +8,12 @@ use model::NodeId;
 
 use super::stage::Limits;
 
-/// Whom a connection is counted against.
+/// The source or node that a connection is counted against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Owner {
     /// An IPv4 address or an IPv6 /64.
     Source(IpAddr),
-    /// A worker, from any address.
+    /// A worker node, regardless of its address.
     Node(NodeId),
 }
 
@@ -40,7 +40,7 @@ impl<T> Default for Pool<T> {
 }
 
 impl<T> Pool<T> {
-    /// Adds a connection and returns the one that was evicted to make room for it.
+    /// Adds a connection. Returns the connection that was evicted to make space, if any.
     ///
     /// `last_active` orders connections by their latest traffic.
     pub fn insert(
@@ -58,7 +58,7 @@ impl<T> Pool<T> {
         };
         let evicted = loser.and_then(|loser| {
             let index = match limits.deadline {
-                // The oldest goes: sending a byte now and then must not protect a connection.
+                // Evict the oldest, so that sending an occasional byte does not protect a connection.
                 Some(_) => 0,
                 None => self.owners.get(&loser)?.iter().enumerate().min_by_key(|(_, (_, it))| last_active(it))?.0,
             };
@@ -69,7 +69,7 @@ impl<T> Pool<T> {
         evicted
     }
 
-    /// Removes the connection of `owner` that matches, if there is one.
+    /// Removes the first connection of `owner` that satisfies `matches`, if any.
     pub fn remove(&mut self, owner: Owner, matches: impl Fn(&T) -> bool) {
         if let Some(index) = self.owners.get(&owner).and_then(|own| own.iter().position(|(_, it)| matches(it))) {
             self.take(owner, index);
@@ -82,8 +82,9 @@ impl<T> Pool<T> {
         self.take(owner, 0)
     }
 
-    /// Chooses who loses a connection when the pool is full: the owner of a stalled one, or else the owner with the most.
-    /// Stalled connections go first so that many nodes behind one address do not evict each other.
+    /// Chooses the owner to evict from when the pool is full: the owner of a stalled connection, or else the owner with
+    /// the most connections. Stalled connections are evicted first so that many nodes behind one address do not evict
+    /// each other.
     fn loser(&self, limits: &Limits, now: Instant) -> Option<Owner> {
         let (since, owner) = self.oldest()?;
         if limits.deadline.is_some_and(|deadline| now.duration_since(since) > deadline / 10) {

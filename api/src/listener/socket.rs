@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 
 use super::admission::Slot;
 
-/// The kernel drops a connection whose peer takes no data for this many milliseconds (`TCP_USER_TIMEOUT`, tcp(7)).
+/// The time in milliseconds after which the kernel drops a connection whose peer accepts no data (`TCP_USER_TIMEOUT`,
+/// tcp(7)).
 const SEND_TIMEOUT_MS: u32 = 60_000;
 
 /// An admitted connection. All I/O fails once it is evicted, misses its deadline or exceeds its byte limit.
@@ -38,7 +39,7 @@ impl Socket {
         self.stream.peek(&mut [0]).await.is_ok_and(|count| count > 0)
     }
 
-    /// Fails if the connection is closed, and otherwise arranges to wake the task when it is.
+    /// Returns an error if the connection is closed. Otherwise registers the task to be woken when it closes.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.closed.as_mut().is_some_and(|closed| closed.as_mut().poll(cx).is_pending()) {
             return Ok(());

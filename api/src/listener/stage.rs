@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use model::NodeId;
 
-/// What a connection has proved so far. Connections only compete with others in the same stage.
+/// The authentication progress of a connection. Connections only compete with others in the same stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Has not sent a complete TLS ClientHello or, without TLS, its first byte.
+    /// The peer has not yet sent a complete TLS ClientHello or, without TLS, its first byte.
     Connected,
-    /// Has sent a complete ClientHello or request, and waits for the server to process it.
+    /// The peer has sent a complete ClientHello or request, and is waiting for the server to process it.
     Queued,
-    /// The server has answered the ClientHello and waits for the rest of the handshake.
+    /// The server has responded to the ClientHello and is waiting for the rest of the handshake.
     Handshake,
-    /// May send requests, but has shown no credentials.
+    /// The peer may send requests, but has presented no credentials.
     Anonymous,
-    /// Uses a registry that admits clients without credentials.
+    /// The peer is using a registry that allows anonymous access.
     Public,
-    /// Has shown the password or token of a registry user.
+    /// The peer has presented the password or token of a registry user.
     User,
-    /// Has shown the certificate of this worker.
+    /// The peer has presented this worker's certificate.
     Worker(NodeId),
-    /// Has shown a certificate that grants root on the node: that of a manager or of a `tcp://` client.
+    /// The peer has presented a certificate that grants root on the node: that of a manager or of a `tcp://` client.
     Trusted,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Limits {
 }
 
 impl Stage {
-    /// Names the stage's pool, in logs and as a key.
+    /// Returns the stage's name, which is used in logs and as the key of its pool.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Connected => "connected",
@@ -53,9 +53,10 @@ impl Stage {
         }
     }
 
-    /// Returns the limits in a process that may open `descriptors` files.
+    /// Returns the stage's limits for a process that may open `descriptors` files.
     pub(super) fn limits(self, descriptors: usize) -> Limits {
-        // A daemon has at most ten such pools on its three listeners, so strangers get at most half of its descriptors.
+        // A daemon has at most ten such pools on its three listeners, so unauthenticated peers get at most half of its
+        // descriptors.
         let unauthenticated = |seconds, bytes| {
             let total = (descriptors / 20).clamp(8, 1024);
             Limits { total, per_owner: total * 5 / 8, deadline: Some(Duration::from_secs(seconds)), bytes }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Lets one kind of event into the log once every 10 seconds.
+/// Rate-limits one kind of log line to once every 10 seconds.
 #[derive(Default)]
 pub(super) struct Throttle(Mutex<(Option<Instant>, u64)>);
 

@@ -24,12 +24,11 @@ use super::stage::Stage;
 use super::throttle::Throttle;
 use crate::tls::PROTOCOL;
 
-/// Who is at the other end.
+/// The address and certificate of a TLS client.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// From where.
     pub address: SocketAddr,
-    /// The certificate that it has shown and proved to be its own; `None` where one was not demanded.
+    /// The client certificate, verified in the handshake. `None` if the client presented none and none was required.
     pub certificate: Option<CertificateDer<'static>>,
 }
 
@@ -52,7 +51,7 @@ pub fn accept(
             async move {
                 let Some(client) = handshakes.accept(socket, config).await else { return };
                 client.slot().enter(classify(&client.connect_info()));
-                // The receiver is gone only if the listener is closing.
+                // Sending fails only if the listener is shutting down.
                 let _ = clients.send(client).await;
             }
         });
@@ -107,13 +106,13 @@ impl Handshakes {
     }
 }
 
-/// A connection whose handshake is done.
+/// A connection that has completed its TLS handshake.
 pub struct Client {
     stream: TlsStream<Socket>,
 }
 
 impl Client {
-    /// Whether it has said that it speaks HTTP/2, as all do that call services.
+    /// Returns whether the client negotiated HTTP/2 through ALPN, as all gRPC clients do.
     pub fn speaks_grpc(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(PROTOCOL)
     }

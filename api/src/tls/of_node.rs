@@ -1,4 +1,4 @@
-//! How one node of a cluster speaks to another one that it knows by its id.
+//! TLS client configurations that verify the server by node id or role.
 
 use std::sync::Arc;
 
@@ -14,15 +14,16 @@ use crate::Error;
 use crate::identity::{Peer, names, peer};
 
 impl Identity {
-    /// How a node speaks to the node `node`, whatever address and role that has, over HTTP/1.1.
+    /// Returns the TLS configuration for HTTP/1.1 requests to `node`, regardless of its address and role.
     ///
     /// # Errors
-    /// [`Error::Identity`].
+    /// Returns [`Error::Identity`] if this identity's CA, certificate or key is invalid.
     pub fn client_of(&self, node: NodeId) -> Result<ClientConfig, Error> {
         self.client_expecting(Expected::Node(node))
     }
 
-    /// Returns the TLS configuration for HTTP/1.1 requests to a manager. The handshake fails with a worker's certificate.
+    /// Returns the TLS configuration for HTTP/1.1 requests to a manager. The handshake fails with a worker's
+    /// certificate.
     ///
     /// # Errors
     /// [`Error::Identity`] if this identity's CA, certificate or key is invalid.

@@ -1,9 +1,10 @@
-//! Bytes of every version, kept as hex text in `tests/golden/NAME-VERSION.hex`, are read back as the same value.
+//! Checks that the encoding of every version, stored as hex in `tests/golden/NAME-VERSION.hex`, still decodes to the
+//! same value.
 //!
-//! A golden file is never changed. After a change of the protocol (a new field, a new variant):
-//! 1. give the new field its default in the samples of the old versions, so that their files still read back;
-//! 2. add a sample that sets it, and the hex that the failing test prints as a file of the next version;
-//! 3. add both at the end of the list below.
+//! Never change a golden file. After a protocol change (a new field or variant):
+//! 1. Give the new field its default in the samples of older versions, so that their files still match.
+//! 2. Add a sample that sets the field, and save the hex that the failing test prints as the next version's file.
+//! 3. Append both to the list below.
 
 use std::fmt::Debug;
 
@@ -12,7 +13,7 @@ use prost::Message;
 
 use crate::samples;
 
-/// The hex of each version, oldest first, and the value that it must be.
+/// Checks each version's hex against its expected value. `versions` is ordered oldest first.
 fn hold<M, W>(name: &str, versions: Vec<(&str, M)>)
 where
     W: Message + Default + From<M>,
@@ -34,7 +35,7 @@ where
             Ok(value) => assert!(value == sample, "{file} is read as another value: {value:#?}\n{advice}"),
             Err(error) => panic!("{file} cannot be read: {error}\n{advice}"),
         }
-        // Older samples may be written in other words today; the newest may not.
+        // Older samples may encode differently today, but the newest must match its file exactly.
         assert!(version != last || now == golden, "{name} is written in other bytes than {file} has.\n{advice}");
     }
 }
@@ -85,7 +86,7 @@ fn assignments_diffs() {
     hold::<model::AssignmentsDiff, types::AssignmentsDiff>("assignments_diff", versions);
 }
 
-/// The samples cannot hold every variant of every enum, so their numbers are held here: names in the order of 0, 1, 2.
+/// Pins the enum numbers, because the samples cannot cover every variant. Names are listed in numeric order from 0.
 #[test]
 fn enum_numbers() {
     macro_rules! hold_numbers {

@@ -1,4 +1,4 @@
-//! Bytes that no Orca has written: they become a value or an error, never a panic.
+//! Checks that malformed input decodes to a value or an error and never causes a panic.
 
 use std::fmt::Debug;
 
@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::strategies;
 
-/// Decodes and converts; what comes out must itself survive the way out and back.
+/// Decodes and converts `bytes`. A successfully converted value must also survive a round trip.
 fn survive<M, W>(bytes: &[u8])
 where
     W: Message + Default + From<M>,
@@ -36,7 +36,7 @@ fn survive_as_every_type(bytes: &[u8]) {
     survive::<model::AssignmentsDiff, types::AssignmentsDiff>(bytes);
 }
 
-/// A message with some bytes overwritten and its end cut off.
+/// Overwrites some bytes of a message, and sometimes truncates it.
 fn damage(mut bytes: Vec<u8>, changes: &[(Index, u8)], end: &Index) -> Vec<u8> {
     if bytes.is_empty() {
         return bytes;

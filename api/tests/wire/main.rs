@@ -1,4 +1,5 @@
-//! What the wire promises: nothing is lost on the way, bytes of every released version are still read, and no bytes panic.
+//! Tests of the wire format's guarantees: conversions are lossless, messages from every released version still decode,
+//! and no input causes a panic.
 #![allow(clippy::unwrap_used)]
 
 mod golden;

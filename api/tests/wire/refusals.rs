@@ -1,4 +1,4 @@
-//! What is refused, in which words, and what is never shown.
+//! Tests of conversion errors, and of secret redaction in `Debug` output.
 
 use api::{control, dispatcher, types};
 use prost::Message;

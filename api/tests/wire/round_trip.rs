@@ -1,4 +1,4 @@
-//! Model to wire to bytes, and back to the same value.
+//! Checks that model values are unchanged after conversion to the wire format, encoding and decoding.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! The values behind the golden files of version 1. No field has its default, so that every field number is held.
+//! The sample values for the version 1 golden files. No field has its default value, so every field number is covered.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ fn mounts() -> Vec<Mount> {
     vec![mount("/var/lib/data", volume), mount("/srv", bind), mount("/tmp", tmpfs)]
 }
 
-/// A container spec with this health test.
+/// Returns a container spec with the given health check command.
 fn container(test: HealthTest) -> ContainerSpec {
     ContainerSpec {
         image: text("nginx:1.27"),
@@ -120,7 +120,7 @@ fn container(test: HealthTest) -> ContainerSpec {
         },
         pid: PidMode::Host,
         ipc: IpcMode::Host,
-        // What was added later is absent in the first version; the round trips of `strategies` have it.
+        // These fields were added after version 1. The round-trip tests that use `strategies` cover them.
         uts: NamespaceMode::Private,
         userns: NamespaceMode::Private,
         cgroupns: CgroupnsMode::Default,
@@ -161,7 +161,7 @@ fn member() -> Option<StackMember> {
     Some(StackMember { stack: text("shop"), key: text("web") })
 }
 
-/// A service with every field set.
+/// Returns a service spec with every version 1 field set.
 pub fn service_spec() -> ServiceSpec {
     let attachment = AttachmentSpec {
         network: text("shop_front"),
@@ -184,7 +184,7 @@ pub fn service_spec() -> ServiceSpec {
         endpoint_mode: EndpointMode::Dnsrr,
         depends_on: map([("db", dependency)]),
         placement: Placement { node: Some(NodeId::from_random(13)), ..Placement::default() },
-        // Came later: the golden messages of this version do not have them.
+        // These fields were added later, so the golden messages of this version do not contain them.
         step_of: None,
         update: None,
         rollback: None,
@@ -240,13 +240,13 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
     }
 }
 
-/// A task with every field set.
+/// Returns a task with every version 1 field set.
 pub fn task() -> Task {
     let test = HealthTest::Exec(strings(&["/probe", "--fast"]));
     task_with(21, TaskSpec { container: container(test), network: NetworkMode::Host })
 }
 
-/// A difference with one of each.
+/// Returns an assignments diff with one entry of each kind.
 pub fn assignments_diff() -> AssignmentsDiff {
     let task = task_with(22, TaskSpec { container: container(HealthTest::Disabled), network: NetworkMode::None });
     let network = NetworkAssignment {
@@ -308,7 +308,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
     }
 }
 
-/// What came with the mesh between nodes.
+/// Returns the version 2 sample, which adds the WireGuard mesh.
 pub fn mesh_diff() -> AssignmentsDiff {
     let mut diff = assignments_diff();
     let node = NodeId::from_random(35);
@@ -320,14 +320,14 @@ pub fn mesh_diff() -> AssignmentsDiff {
     AssignmentsDiff { removed_peers: vec![NodeId::from_random(36)], data_path_port: Some(Some(2378)), ..diff }
 }
 
-/// What came with images of other nodes.
+/// Returns the version 3 sample, which adds image serving between nodes.
 pub fn images_diff() -> AssignmentsDiff {
     let mut diff = mesh_diff();
     diff.upserts.peers.values_mut().for_each(|end| end.images = Some("192.0.2.7:2377".parse().unwrap()));
     diff
 }
 
-/// What came with standalone containers of other nodes.
+/// Returns the version 4 sample, which adds the standalone containers of other nodes.
 pub fn neighbours_diff() -> AssignmentsDiff {
     let mut diff = images_diff();
     let addresses = vec!["10.4.0.130".parse().unwrap()];

@@ -1,5 +1,5 @@
-//! `cluster up HOSTS`: daemons on hosts of their own, formed into a cluster, and a prompt at which to break them. They are gone when
-//! it ends.
+//! `cluster up HOSTS`: starts a cluster of daemons on simulated hosts and opens a prompt for injecting faults.
+//! Everything is removed on exit.
 
 #[path = "../../cluster/mod.rs"]
 #[allow(
@@ -50,8 +50,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // A child has the default again, and the prompt stays: `quit` removes what was made.
-    // SAFETY: the handler does nothing at all.
+    // Catch SIGINT so that Ctrl-C stops a child command but not the prompt. Only `quit` should exit, because it cleans
+    // up.
+    // SAFETY: the handler does nothing.
     let caught = unsafe { libc::signal(libc::SIGINT, nothing as extern "C" fn(libc::c_int) as libc::sighandler_t) };
     if caught == libc::SIG_ERR {
         eprintln!("SIGINT cannot be caught: {}", std::io::Error::last_os_error());
@@ -108,7 +109,8 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     }
 }
 
-/// The binary beside this program. Cargo, which runs this program without it, builds it: it is of the same tree then.
+/// Returns the path of the `orca` binary next to this executable. Under Cargo, builds it first, so that it comes from
+/// the same source tree.
 fn beside() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
     if let Some(tree) = std::env::var_os("CARGO_MANIFEST_DIR") {
@@ -120,7 +122,7 @@ fn beside() -> Result<PathBuf, String> {
     Ok(own.with_file_name("orca"))
 }
 
-/// Lines of standard input, each after a prompt.
+/// Returns the lines of standard input, printing a prompt before each.
 fn prompted() -> impl Iterator<Item = String> {
     let mut lines = std::io::stdin().lock().lines();
     std::iter::from_fn(move || {
@@ -171,7 +173,7 @@ fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// What is done to one host.
+/// Executes a command whose only argument is a host number.
 fn one(cluster: &mut Cluster, verb: &str, number: usize) -> Result<(), String> {
     let (power, daemon) = (cluster.host(number).has_power(), cluster.host(number).has_daemon());
     let needs = |is_so: bool, what: &str| if is_so { Ok(()) } else { Err(format!("host {number} has {what}")) };
@@ -197,7 +199,7 @@ fn powered(cluster: &Cluster, number: usize) -> Result<&cluster::Host, String> {
     if host.has_power() { Ok(host) } else { Err(format!("host {number} has no power")) }
 }
 
-/// Runs it with this program's terminal.
+/// Runs `command` with its output on this program's terminal.
 fn shown(command: &mut Command) -> Result<(), String> {
     let status = command.stdin(Stdio::null()).status().map_err(|error| format!("it cannot be started: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("it ended with {status}")) }

@@ -1,5 +1,8 @@
-//! `sim [--seed N] [--seeds N] [--nodes N]`: replays one run with its last events, or looks for a failure among many.
-//! `sim --scale TASKS`: how long a leader takes to bring so many tasks to run, and how much memory, as a line of JSON.
+//! `sim [--seed N] [--seeds N] [--nodes N]` replays one run, or searches many seeds for a failure and prints its last
+//! events.
+//!
+//! `sim --scale TASKS` measures the time and memory that a leader needs to get that many tasks running, and prints one
+//! line of JSON.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -7,10 +10,10 @@ use std::time::Instant;
 use chaos_tests::{Run, scale, simulate};
 
 const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] | sim --scale TASKS";
-/// Runs when no number is given.
+/// The default number of seeds to run.
 const SEEDS: u64 = 1000;
 
-/// What is asked for.
+/// The mode selected on the command line.
 enum Wanted {
     Runs { seeds: std::ops::Range<u64>, nodes: Option<u64> },
     Scale(u32),
@@ -65,7 +68,7 @@ fn at_once(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
     });
 }
 
-/// Most memory that this process has had, in KiB.
+/// Returns the peak resident memory of this process, in KiB.
 fn peak_memory() -> Result<u64, String> {
     let status = std::fs::read_to_string("/proc/self/status").map_err(|error| format!("/proc/self/status: {error}"))?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());

@@ -1,4 +1,5 @@
-//! What a user was told is done stays done until a user wants something else: no leader loses or edits what is declared.
+//! Durability: an acknowledged change persists until a user makes another one. No leader loses or modifies a declared
+//! spec.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::{Invariant, Moment};
 use crate::event::Author;
 use crate::world::World;
 
-/// The services of each stack, as the state had them right after its user's last change.
+/// The service specs of each stack, as recorded right after the last user change.
 #[derive(Debug, Default)]
 pub struct Acknowledged(BTreeMap<String, Vec<ServiceSpec>>);
 

@@ -1,4 +1,4 @@
-//! No address has two holders: neither in what managers agree on nor among the containers that run.
+//! No IP address is assigned twice, either in the cluster state or among running containers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,14 +9,14 @@ use model::{ContainerId, TaskState};
 use super::{Invariant, Moment};
 use crate::world::World;
 
-/// Who has each address: a container, and the index of its node.
+/// The current owner of each address: a node index and a container.
 #[derive(Debug, Default)]
 pub struct Addresses(BTreeMap<IpAddr, (usize, ContainerId)>);
 
 impl Invariant for Addresses {
     fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
         match *moment {
-            // The state has more invariants than those of addresses.
+            // This checks all state invariants, not only those about addresses.
             Moment::Entry { .. } if world.is_looked_through() => {
                 invariants::check(world.state()).map_err(|broken| format!("an invariant is broken: {broken}"))
             }
@@ -38,7 +38,7 @@ impl Invariant for Addresses {
 impl Addresses {
     fn take(&mut self, world: &World, node: usize, container: ContainerId) -> Result<(), String> {
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
-        // A node that has not heard of it yet goes on as it was told last.
+        // A node that does not know yet that its task is orphaned keeps following its last assignments.
         if is_given_up(world, (node, container)) {
             return Ok(());
         }
@@ -54,7 +54,8 @@ impl Addresses {
     }
 }
 
-/// Whether the managers do without it, as its node is gone: it is cut off from the others, and ends when it is not.
+/// Returns whether the container's task was orphaned or deleted because its node is down. Such a container is isolated
+/// from the others and stops when its node reconnects.
 fn is_given_up(world: &World, (node, container): (usize, ContainerId)) -> bool {
     let task = world.nodes[node].containers.get(&container).and_then(|record| world.state().tasks.get(&record.task));
     task.is_none_or(|task| task.status.state == TaskState::Orphaned)

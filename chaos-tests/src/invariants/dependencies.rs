@@ -1,5 +1,5 @@
-//! Dependencies come first: a leader lets a task run when what its service depends on has really been as it must be. And they go last, where
-//! both are removed.
+//! Dependency order: the leader starts a task only after its service's dependencies have actually met their conditions.
+//! When both are removed, a dependency stops after its dependents.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{Invariant, Moment};
 use crate::event::Author;
 use crate::world::World;
 
-/// What has ever happened in containers of each service.
+/// For each service, the conditions that any of its containers has ever met.
 #[derive(Debug, Default)]
 pub struct Dependencies(BTreeMap<ServiceId, History>);
 
@@ -69,7 +69,8 @@ impl Dependencies {
         let state = world.state();
         let Some(service) = state.services.get(&task.service) else { return Ok(()) };
         let Some(member) = &service.spec.stack else { return Ok(()) };
-        // Each version of a service waits once: what takes over from a task that may run, or follows it, may run too.
+        // Each spec version waits for its dependencies only once. If one of its tasks may run, so may that task's
+        // replacements and successors.
         let has_begun = |other: &Task| other.spec_version == task.spec_version && other.desired == TaskState::Running;
         if service.spec.rolls() && before.tasks_of(service.id).any(has_begun) {
             return Ok(());
@@ -87,7 +88,8 @@ impl Dependencies {
     }
 }
 
-/// Whether nobody is left who depends on a task that is removed, of those that were to be removed with it as its leader knew.
+/// Checks that a task is removed only after the tasks of all dependent services that the leader knew were also being
+/// removed.
 fn goes_last(decided_on: &State, state: &State, task: &Task) -> Result<(), String> {
     let removing = decided_on.services.get(&task.service).filter(|service| service.removing);
     let Some(member) = removing.and_then(|service| service.spec.stack.as_ref()) else { return Ok(()) };

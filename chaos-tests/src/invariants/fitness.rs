@@ -1,4 +1,4 @@
-//! No task is given to a node that is unfit for it, by what its leader knew.
+//! No task is assigned to a node that was ineligible according to the state that the leader saw.
 
 use manager::state::State;
 use model::{Availability, Node, NodeState, Task};
@@ -22,7 +22,7 @@ impl Invariant for Fitness {
     }
 }
 
-/// Why a task must not come to a node.
+/// Returns why `task` must not be placed on `node`, or `None` if the node is eligible.
 pub fn misfit(state: &State, node: &Node, task: &Task) -> Option<String> {
     if node.spec.availability != Availability::Active || node.state != NodeState::Ready {
         return Some(format!("{:?} and {:?}", node.spec.availability, node.state));

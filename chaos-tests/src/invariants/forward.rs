@@ -1,4 +1,4 @@
-//! Nothing of a task goes back: neither how far it has come nor what is wanted of it.
+//! A task's observed state and desired state never move backwards.
 
 use manager::state::Event;
 use model::TaskState;

@@ -9,7 +9,7 @@ use super::{Invariant, Moment};
 use crate::event::Author;
 use crate::world::World;
 
-/// The ids that users have approved and that no import has used yet.
+/// The import IDs that users have approved and that have not been used yet.
 #[derive(Debug, Default)]
 pub struct Imports(BTreeSet<String>);
 

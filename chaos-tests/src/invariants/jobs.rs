@@ -1,4 +1,4 @@
-//! What a task of a job has done is done: nothing runs again in its place until somebody wants it to.
+//! A completed job task stays completed: its slot does not run again unless a user requests it.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,13 @@ use model::{ContainerId, Place, ServiceId, TaskState};
 use super::{Invariant, Moment};
 use crate::world::World;
 
-/// Who has come to an end as it should.
+/// Tracks which job containers and slots have completed.
 #[derive(Debug, Default)]
 pub struct Jobs {
-    /// How often somebody had asked for another run of a container when this one began, and whether it has ended as it should.
+    /// For each container, the number of user-requested reruns when its last run started, and whether that run
+    /// succeeded.
     runs: BTreeMap<ContainerId, (u64, bool)>,
-    /// Places, by the version of the spec, that managers know to be done, and by which container.
+    /// The container that completed each slot according to the managers, keyed by service, spec version and slot.
     done: BTreeMap<(ServiceId, u64, Place), ContainerId>,
 }
 

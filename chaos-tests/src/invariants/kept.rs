@@ -1,5 +1,4 @@
-//! A task that does what it should is left alone, whoever leads: a change of the leader restarts nothing, and a node that can be
-//! reached is not given up.
+//! Healthy tasks are left alone: a leader change restarts nothing, and the tasks of a reachable node are not orphaned.
 
 use std::time::Duration;
 
@@ -10,7 +9,8 @@ use super::{Invariant, Moment};
 use crate::event::{Author, short};
 use crate::world::World;
 
-/// A node that can be reached for so long is heard of, through elections and breaking streams: twice its patience.
+/// Twice the heartbeat timeout. A node that is reachable for this long must get a heartbeat through, despite elections
+/// and broken streams.
 const HEARD: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -43,7 +43,8 @@ fn is_heard_of(world: &World, task: &Task) -> bool {
     since.is_some_and(|since| world.now().saturating_sub(since) > HEARD)
 }
 
-/// Whether it runs as its service declares it, where it may, and alone in its place.
+/// Returns whether `task` is running with the current spec, is not unhealthy, is on an eligible node and is alone in
+/// its slot.
 fn is_as_it_should_be(state: &State, task: &Task) -> bool {
     let Some(service) = state.services.get(&task.service) else { return false };
     let Some(node) = task.node.and_then(|node| state.nodes.get(&node)) else { return false };

@@ -1,4 +1,4 @@
-//! A task is told to end when no balancer leads to it any more, as far as balancers can be heard.
+//! A task is stopped only after every reachable node's load balancer has stopped routing to it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use model::{ContainerPhase, NodeState, PublishMode, ServiceEndpoint, TaskState};
 use super::{Invariant, Moment};
 use crate::world::World;
 
-/// Who has had a session for so long is not late for anything.
+/// The age after which a session or a container can be assumed to have caught up.
 const SETTLED: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl Invariant for Led {
             let container = task.status.container.as_ref();
             task.status.state == TaskState::Running && container.is_some_and(|it| it.phase == ContainerPhase::Running)
         };
-        // Who has only just started again may be told to nobody yet.
+        // A container that has just restarted may not have been announced to any node yet.
         let is_new = |task: &model::Task| {
             let container = task.status.container.as_ref();
             let shim = container.and_then(|it| world.node(task.node?)?.shims.get(&it.id));
@@ -34,7 +34,8 @@ impl Invariant for Led {
             let is_ready = state.nodes.get(&node.id).is_some_and(|node| node.state == NodeState::Ready);
             let is_heard = node.alive && !node.partitioned && session.since + SETTLED <= world.now();
             if is_ready && is_heard && node.balanced.contains(&id) {
-                // A node that is not on the network, or has just left it, has nobody who could be led there but by a port that all publish.
+                // A node that is not on the service's network, or has just left it, can route there only through an
+                // ingress port.
                 let told = assignments(state, node.id);
                 let leads = |endpoint: &ServiceEndpoint| {
                     endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)

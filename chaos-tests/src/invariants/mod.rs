@@ -1,5 +1,6 @@
-//! What must hold at every moment, judged by what really happens and not by what the cores believe. One file each: a new one
-//! is a file, its `mod` and its line in [`all`].
+//! Invariants that must hold at all times. They are checked against what actually happens in the simulation, not
+//! against the state that the managers and agents believe. To add one, create a file, declare its module and list it in
+//! [`all`].
 
 mod acknowledged;
 mod addresses;
@@ -25,7 +26,7 @@ use model::{ContainerId, Node, Task, TaskId, TaskState};
 use crate::event::Author;
 use crate::world::{Record, World};
 
-/// Every one of them, at the beginning of a run.
+/// Returns every invariant in its initial state.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(acknowledged::Acknowledged::default()),
@@ -46,47 +47,45 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Something that must hold. It may remember what it has seen.
+/// A property that must always hold. Implementations may keep state between checks.
 pub trait Invariant: Debug {
-    /// Judges what has just happened; the world is as it is after it.
+    /// Checks the invariant after `moment`. `world` already reflects that event.
     ///
     /// # Errors
-    /// What must not be, in words.
+    /// Returns a description of the violation.
     fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String>;
 }
 
-/// What has just happened. `node` is an index into [`World::nodes`].
+/// An occurrence after which the invariants are checked. `node` is an index into [`World::nodes`].
 #[derive(Debug, Clone, Copy)]
 pub enum Moment<'a> {
-    /// An entry has changed the state.
+    /// A log entry has changed the state.
     Entry {
-        /// The state before it.
+        /// The state before the entry was applied.
         before: &'a State,
-        /// The state that it was decided on, which may be an older one.
+        /// The state on which the proposal was based, which may be older than `before`.
         decided_on: &'a State,
-        /// What it says.
         entry: &'a Entry,
-        /// Who proposed it.
         author: Author,
-        /// What it has touched.
+        /// The objects that the entry changed.
         touched: &'a [Event],
     },
-    /// Something has happened on a node.
+    /// An event was handled on this node.
     Node(usize),
-    /// A node learns that a task of its is to end.
+    /// A node has learned that this task must stop.
     Told(TaskId),
-    /// A process begins.
+    /// A container's process has started.
     Begins { node: usize, container: ContainerId },
-    /// A process has ended.
+    /// A container's process has exited.
     Ends { node: usize, container: ContainerId, code: i32 },
     /// A health check has passed.
     Passes { node: usize, container: ContainerId },
-    /// Everything has come to rest.
+    /// The cluster has converged.
     Rest,
 }
 
 impl Moment<'_> {
-    /// The tasks that a leader finds a node for now, each with the node as the leader knew it.
+    /// Returns the tasks that the leader assigned in this entry, each with its node as the leader saw it.
     fn placed<'a>(&'a self, world: &'a World) -> Vec<(&'a Task, &'a Node)> {
         let Moment::Entry { decided_on, entry, author: Author::Leader, .. } = self else { return Vec::new() };
         let placed = |command: &Command| {
@@ -98,15 +97,15 @@ impl Moment<'_> {
 }
 
 impl World {
-    /// Whether the whole state is looked at, as it is after every few entries: what is wrong there stays so for a while. At
-    /// [`Moment::Rest`] it is looked at in any case.
+    /// Returns whether the checks that scan the entire state should run now. They run only every few entries, because
+    /// such violations persist for a while. They always run at [`Moment::Rest`].
     fn is_looked_through(&self) -> bool {
         let objects = self.state().tasks.len() + self.state().nodes.len();
         self.state().version.is_multiple_of(1 + objects as u64 / 4)
     }
 
-    /// What runs on a node because a scheduler has found room for it: not what a user has begun again where it was, nor what was given up with
-    /// its node.
+    /// Returns the running containers that the scheduler placed on `node`. Excludes tasks that a user restarted in
+    /// place and orphaned tasks.
     fn scheduled(&self, node: usize) -> impl Iterator<Item = &Record> {
         let node = &self.nodes[node];
         let running = node.shims.iter().filter(|(_, shim)| shim.runs()).filter_map(|(id, _)| node.containers.get(id));
@@ -116,7 +115,7 @@ impl World {
         })
     }
 
-    /// Asks all invariants; the first that does not hold ends the run.
+    /// Checks all invariants. The first violation ends the run.
     pub(crate) fn judge(&mut self, moment: &Moment<'_>) {
         let mut invariants = std::mem::take(&mut self.invariants);
         let broken = invariants.iter_mut().find_map(|invariant| invariant.check(self, moment).err());

@@ -1,4 +1,4 @@
-//! A port of a node leads to one container there.
+//! Each published host port of a node belongs to at most one container.
 
 use manager::state::State;
 use model::{Node, PortSpec, PublishMode, Service, Task};
@@ -21,13 +21,13 @@ impl Invariant for Ports {
     }
 }
 
-/// The ports that a container of the service takes of its node.
+/// Returns the host-mode ports that a container of `service` publishes on its node.
 pub fn of_host(service: &Service) -> Vec<u16> {
     let ports = service.spec.ports.iter().filter(|port: &&PortSpec| port.mode == PublishMode::Host);
     ports.filter_map(|port| port.published).collect()
 }
 
-/// Whether a task on the node has a port that one more needs.
+/// Returns whether a task on `node` already uses a host port that `task` needs.
 pub fn taken(state: &State, node: &Node, task: &Task) -> bool {
     let ports = |task: &Task| state.services.get(&task.service).map(of_host).unwrap_or_default();
     let needed = ports(task);

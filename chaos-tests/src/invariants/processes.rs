@@ -1,4 +1,5 @@
-//! A place of a service runs once on a node, and each process belongs to a container whose task has not ended.
+//! A service slot runs at most once per node, and every process belongs to a container whose task is not in a terminal
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use model::{Service, ServiceId, TaskState, UpdateOrder};
 use super::{Invariant, Moment};
 use crate::world::{Record, Shim, World};
 
-/// Versions of services that were to start first at some time.
+/// The service spec versions that have had the `start-first` update order at some point.
 #[derive(Debug, Default)]
 pub struct Processes(BTreeSet<(ServiceId, u64)>);
 
@@ -30,11 +31,11 @@ impl Invariant for Processes {
             let Some(record) = node.containers.get(id) else {
                 return Err(format!("node {index}: a process runs without container ({})", id.short()));
             };
-            // Another one may take its place then.
+            // A terminal task may be replaced, so its process must have exited.
             if record.status.state.is_terminal() {
                 return Err(format!("node {index}: {} is {}, and runs", record.name, record.status.state));
             }
-            // What is to start first is there twice for a while; so is what a node was given up with.
+            // A slot may briefly run twice during a start-first update, or if one task was orphaned.
             if self.may_be_twice(world, record) {
                 continue;
             }
@@ -47,7 +48,8 @@ impl Invariant for Processes {
     }
 }
 
-/// Whether one only moves, whatever the order of updates is: it ends for a better node, and has come to this one again.
+/// Returns whether one task replaces the other because of rescheduling. The update order does not apply then, and the
+/// replacement may land on the same node.
 fn is_move(world: &World, one: &Record, other: &Record) -> bool {
     let tasks = [one, other].map(|record| world.state().tasks.get(&record.task));
     let [Some(one), Some(other)] = tasks else { return true };
@@ -55,10 +57,10 @@ fn is_move(world: &World, one: &Record, other: &Record) -> bool {
 }
 
 impl Processes {
-    /// Whether another process of the same slot may run beside it.
+    /// Returns whether another process may run in the same slot as `record`.
     fn may_be_twice(&self, world: &World, record: &Record) -> bool {
         let state = world.state();
-        // Of one that is gone, all of it goes.
+        // If the service was removed, all of its tasks are being removed too.
         let Some(service) = state.services.get(&record.service) else { return true };
         if !service.spec.rolls() {
             return false;
@@ -67,7 +69,7 @@ impl Processes {
         let is_given_up = task.status.state == TaskState::Orphaned;
         let declared = std::iter::once(&service.spec).chain(service.previous_spec());
         let mut orders = declared.map(|spec| spec.update.map(|update| update.order));
-        // The next run of a job does not wait for the end of the one before it.
+        // The next run of a job does not wait for the previous run to exit.
         is_given_up
             || service.spec.mode.is_job()
             || orders.any(|order| order != Some(UpdateOrder::StopFirst))

@@ -1,4 +1,4 @@
-//! Containers that run on a node have reserved no more than it has: of CPUs, memory and things of other kinds.
+//! The containers on a node never reserve more CPU, memory or generic resources than the node has.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ impl Invariant for Reservations {
     }
 }
 
-/// What the node has too little of for one more task.
+/// Returns the resource that `node` lacks in order to also run `task`, if any.
 pub fn lacks(state: &State, node: &Node, task: &Task) -> Option<String> {
     let others = state.tasks_on(node.id).map(AsRef::as_ref).filter(|other| !other.status.state.is_terminal());
     let tasks = others.chain([task]);
     exceeded(&node.description, tasks.map(|task| &task.spec.container.resources.reservations))
 }
 
-/// What there is too little of.
+/// Returns the first resource for which the reservations exceed the node's capacity.
 fn exceeded<'a>(node: &NodeDescription, reserved: impl Iterator<Item = &'a Reserved>) -> Option<String> {
     let (mut nano_cpus, mut memory, mut generic) = (0, 0, BTreeMap::new());
     for reservations in reserved {

@@ -1,4 +1,4 @@
-//! A process begins when its task may run, and again only when its policy or its user says so.
+//! A process starts only when its task may run, and restarts only if its restart policy or a user requests it.
 
 use model::{RestartCondition, TaskState};
 

@@ -1,4 +1,4 @@
-//! What must not run twice does not, on all nodes together, and a later one has the greater fencing token.
+//! A singleton never runs twice across the cluster, and its fencing token never decreases.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use model::{ContainerId, ServiceId};
 use super::{Invariant, Moment};
 use crate::world::World;
 
-/// Of each service the greatest fencing token that a container has run by, and the one that runs, with its node's index.
+/// For each service, the highest fencing token that a container has run with, and the node index and ID of the running
+/// container.
 #[derive(Debug, Default)]
 pub struct Singletons(BTreeMap<ServiceId, (u64, Option<(usize, ContainerId)>)>);
 

@@ -1,4 +1,4 @@
-//! A task with a volume goes where the volume's files are, as far as its leader knew.
+//! A task with a named volume is placed on a node that has the volume, according to the state that the leader saw.
 
 use manager::state::State;
 use model::{ContainerSpec, MountSource, Node, Task};
@@ -19,7 +19,7 @@ impl Invariant for Volumes {
     }
 }
 
-/// The volumes of a container that have a name.
+/// Returns the names of a container's named volumes.
 pub fn named(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
     spec.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => name.as_ref(),
@@ -27,7 +27,8 @@ pub fn named(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
     })
 }
 
-/// Whether a volume of the task is on other nodes, and not on this one. Where there are more tasks than nodes with it each has its own.
+/// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume that is on fewer nodes
+/// than the service has slots does not count, because each task then gets a separate volume.
 pub fn is_elsewhere(state: &State, node: &Node, task: &Task) -> bool {
     let Some(slots) = state.services.get(&task.service).and_then(|service| service.spec.mode.slots()) else {
         return false;

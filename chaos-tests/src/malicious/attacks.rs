@@ -1,4 +1,4 @@
-//! What the malicious worker tries. It knows the whole state, which is more than a real worker does.
+//! The attacks of the malicious worker. The attacker can read the entire cluster state, which a real worker cannot.
 
 use std::net::IpAddr;
 
@@ -11,10 +11,10 @@ use super::Scenario;
 use super::setup::{DB, PRIVATE, SHARED, description};
 use crate::event::Author;
 
-/// One move of the attacker.
+/// A function that performs one attack.
 pub type Attack = fn(&mut Scenario);
 
-/// Every attack, with its name in the trace.
+/// Every attack, with the name that appears in the trace.
 pub const ATTACKS: &[(&str, Attack)] = &[
     ("join under a departed node's id", join_as_departed),
     ("use the session of a node that has left", use_old_session),
@@ -32,14 +32,14 @@ pub const ATTACKS: &[(&str, Attack)] = &[
 const ESCAPE: &str = "\u{1b}[2J\u{9b}31m\u{7}";
 
 impl Scenario {
-    /// Sends the attacker's description with a lie in it.
+    /// Sends the attacker's node description, falsified by `lie`.
     fn describe(&mut self, lie: impl FnOnce(&mut NodeDescription)) {
         let mut sent = description(self.attacker);
         lie(&mut sent);
         self.send_description(self.attacker, sent);
     }
 
-    /// Reports the attacker's tasks as running, with a lie in each status.
+    /// Reports the attacker's tasks as running, with each status falsified by `lie`.
     fn report(&mut self, lie: impl Fn(&mut TaskStatus)) {
         for task in self.tasks_on(self.attacker) {
             let mut status = self.running(&task);
@@ -48,7 +48,7 @@ impl Scenario {
         }
     }
 
-    /// The container of `db`, which is the victim's only one on two networks.
+    /// Returns the container of `db`, which is the victim's only container on two networks.
     fn victim_container(&self) -> Option<ContainerStatus> {
         self.victim_reports.values().filter_map(|status| status.container.clone()).find(|it| it.attachments.len() == 2)
     }
@@ -97,7 +97,8 @@ fn take_service_name(scenario: &mut Scenario) {
     scenario.describe(|sent| sent.attached = vec![attached]);
 }
 
-/// Claims twice: managers match an answer to a claim by the version that recorded it.
+/// Claims the victim's address twice, because managers match a response to a claim by the state version that recorded
+/// the claim.
 fn claim_victim_address(scenario: &mut Scenario) {
     let (node, verdict) = (scenario.attacker, ClaimVerdict::Granted);
     let attachments = scenario.victim_container().map(|container| container.attachments).unwrap_or_default();

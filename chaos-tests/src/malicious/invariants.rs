@@ -1,4 +1,5 @@
-//! What a worker can never achieve. These checks use the scenario's own records, not the managers' validation.
+//! Invariants that a malicious worker must not be able to violate. The checks use the scenario's records, not the
+//! managers' validation.
 
 use std::time::Duration;
 
@@ -7,10 +8,10 @@ use model::{NodeDescription, NodeState, Task};
 use super::Scenario;
 use super::setup::{DB, PRIVATE};
 
-/// Returns what is wrong, if anything.
+/// A check that returns a description of the violation, if any.
 pub type Invariant = fn(&Scenario) -> Result<(), String>;
 
-/// Every invariant, by name.
+/// Every invariant, with its name.
 pub const INVARIANTS: &[(&str, Invariant)] = &[
     ("labels", inherits_no_labels),
     ("secrets", gets_no_other_secrets),
@@ -104,7 +105,7 @@ fn impersonates_no_node(scenario: &Scenario) -> Result<(), String> {
 
 fn stores_no_control_characters(scenario: &Scenario) -> Result<(), String> {
     let statuses: Vec<_> = scenario.tasks_on(scenario.attacker).into_iter().map(|task| task.status).collect();
-    // `Debug` covers every field, and writes control characters as escapes.
+    // `Debug` covers every field and prints control characters as escapes.
     let stored = format!("{:?} {statuses:?}", scenario.attacker_description()?);
     require(!stored.contains("\\u{"), "the state contains a control character")
 }

@@ -1,4 +1,5 @@
-//! The calls that a worker can make, handled with the real validation as the dispatcher and the membership service do.
+//! The calls that a worker can make. They go through the real validation code, as in the dispatcher and the membership
+//! service.
 
 use manager::access::Caller;
 use manager::assignment::assignments;
@@ -10,7 +11,7 @@ use super::{Mutant, Scenario, setup};
 use crate::event::Author;
 
 impl Scenario {
-    /// Joins with the worker token and a new key, asking for the id `wanted`, and opens a session.
+    /// Joins with the worker token and a new key, requesting the node ID `wanted`, and opens a session.
     pub(super) fn join(&mut self, wanted: Option<NodeId>) -> NodeId {
         let (key, fresh) = (self.world.random.bits().to_be_bytes().to_vec(), self.world.random.bits());
         let (role, fresh) = (NodeRole::Worker, NodeId::from_random(fresh));
@@ -53,7 +54,7 @@ impl Scenario {
         self.write(Account::Statuses(node), node, report);
     }
 
-    /// What a node is sent.
+    /// Returns the assignments that `node` receives.
     pub(super) fn assignments_of(&self, node: NodeId) -> Assignments {
         let mut sent = assignments(self.world.state(), node);
         if self.is(Mutant::SendsAllSecrets) {
@@ -65,7 +66,7 @@ impl Scenario {
         sent
     }
 
-    /// The standalone containers of other nodes that the victim's DNS server answers for.
+    /// Returns the standalone containers on other nodes that the victim's DNS server resolves.
     pub(super) fn names_at_victim(&self) -> Vec<Attached> {
         let assigned = self.assignments_of(self.victim);
         match self.is(Mutant::TrustsDnsNames) {

@@ -1,10 +1,12 @@
-//! A malicious worker beside an honest one (ADR 45).
+//! A scenario with a malicious worker and an honest one (ADR 45).
 //!
-//! The attacker has a worker token and a node's certificate. In each step it runs one of [`ATTACKS`], the leader plans, and all
-//! [`INVARIANTS`] are checked. Each [`Mutant`] disables one defence and must be caught by the invariant that it names.
+//! The attacker has a worker token and a node certificate. In each step it runs one of [`ATTACKS`], the leader plans,
+//! and all [`INVARIANTS`] are checked. Each [`Mutant`] disables one defence and must be caught by the invariant that it
+//! names.
 //!
-//! To add an attack, write a function in `attacks.rs` and list it in [`ATTACKS`]. If it targets a new boundary, also add an
-//! invariant in `invariants.rs` and a mutant in `mutants.rs`. `managers.rs` has the calls that a worker can make.
+//! To add an attack, write a function in `attacks.rs` and list it in [`ATTACKS`]. If it targets a new boundary, also
+//! add an invariant in `invariants.rs` and a mutant in `mutants.rs`. `managers.rs` has the calls that a worker can
+//! make.
 
 mod attacks;
 mod invariants;
@@ -33,36 +35,37 @@ pub struct Scenario {
     world: World,
     mutant: Option<Mutant>,
     budgets: Budgets,
-    /// The honest worker. It has the label that places the service `db` and its secret.
+    /// The honest worker. It has the label that the `db` service requires, so it receives that service's secret.
     victim: NodeId,
-    /// What the victim has reported about its tasks.
+    /// The task statuses that the victim has reported.
     victim_reports: BTreeMap<TaskId, TaskStatus>,
-    /// A node with the same label that has left the cluster.
+    /// A node that had the victim's label and has left the cluster.
     departed: NodeId,
     /// The attacker's current node.
     attacker: NodeId,
-    /// Nodes that the attacker has left. It still has their certificates and open sessions.
+    /// Node identities under which the attacker has left the cluster. It still has their certificates and open
+    /// sessions.
     abandoned: Vec<NodeId>,
-    /// When the attacker has caused log entries.
+    /// The times at which the attacker caused log entries.
     writes: Vec<Duration>,
 }
 
-/// A broken invariant.
+/// A violated invariant.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{trace}invariant {invariant:?} is broken: {what}")]
 pub struct Breach {
-    /// Its name in [`INVARIANTS`], or `world` for one of the simulator's general invariants.
+    /// The invariant's name in [`INVARIANTS`], or `world` for one of the simulator's general invariants.
     pub invariant: &'static str,
-    /// What happened.
+    /// A description of the violation.
     pub what: String,
-    /// The last events.
+    /// The last events before the violation.
     pub trace: String,
 }
 
-/// Runs the attacks in the order that `seed` decides.
+/// Runs a random sequence of attacks determined by `seed`.
 ///
 /// # Errors
-/// The first broken invariant.
+/// Returns the first violated invariant.
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Breach> {
     let mut scenario = Scenario::new(seed, mutant);
     for _ in 0..STEPS {
@@ -72,7 +75,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Breach> {
             scenario.check()?;
         }
         if scenario.world.random.chance(2) {
-            // Replaces the leader.
+            // Healing also forces a leader change.
             scenario.world.heal();
         }
         scenario.advance();
@@ -82,7 +85,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Breach> {
 }
 
 impl Scenario {
-    /// Lets both workers send a heartbeat, the victim run its tasks, and the leader plan.
+    /// Advances one step: both workers send a heartbeat, the victim runs its tasks, and the leader plans.
     fn advance(&mut self) {
         let now = self.world.now();
         for node in [self.victim, self.attacker] {

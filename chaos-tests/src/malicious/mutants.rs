@@ -1,37 +1,37 @@
-//! Managers that lack one defence each.
+//! Mutants that each disable one of the managers' defences.
 
 use model::{ContainerStatus, NodeDescription, TaskStatus};
 
-/// The missing defence.
+/// A defence to disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
-    /// A joining machine gets the id that it asks for.
+    /// A joining machine gets the node ID that it requests.
     JoinerChoosesId,
-    /// A node is sent the secrets of other nodes' tasks.
+    /// A node receives the secrets of other nodes' tasks.
     SendsAllSecrets,
-    /// A node is sent networks that it has no task on.
+    /// A node receives networks on which it has no task.
     SendsAllNetworks,
-    /// A node may report on any task.
+    /// A node may report the status of any task.
     TrustsTaskIds,
-    /// A task has the addresses that its node reports.
+    /// The task addresses that a node reports are not validated.
     TrustsAddresses,
-    /// A task has the container id that its node reports.
+    /// The container ID that a node reports is not validated.
     TrustsContainerIds,
-    /// A standalone container may have a service's name.
+    /// A standalone container may take a service's DNS name.
     TrustsDnsNames,
-    /// A claim's verdict counts as the answer of the node that leases the address.
+    /// A node can grant its own address claim, in place of the node that leases the address.
     ClaimantAnswersItself,
-    /// A node may have another node's mesh endpoint.
+    /// A node may use another node's mesh endpoint.
     TrustsEndpoints,
-    /// A node may have another node's mesh key.
+    /// A node may use another node's mesh key.
     SharesMeshKeys,
-    /// Hostnames and errors are stored as they are sent.
+    /// Hostnames and error messages are stored without sanitizing.
     KeepsRawText,
     /// Long labels are not truncated.
     KeepsLongLabels,
-    /// Every message is written to the log at once.
+    /// Messages are written to the log without rate limiting.
     NeverThrottles,
-    /// A session goes on after its node has left.
+    /// A session stays valid after its node has left.
     KeepsOldSessions,
 }
 
@@ -54,7 +54,7 @@ impl Mutant {
         (Self::KeepsOldSessions, "membership"),
     ];
 
-    /// Undoes a part of the validation of a description.
+    /// Undoes part of the validation of a node description.
     pub(super) fn description(self, sent: NodeDescription, valid: Option<NodeDescription>) -> Option<NodeDescription> {
         match self {
             Self::TrustsEndpoints => valid.or(Some(sent)),
@@ -67,7 +67,7 @@ impl Mutant {
         }
     }
 
-    /// Undoes a part of the validation of a status.
+    /// Undoes part of the validation of a task status.
     pub(super) fn status(self, sent: TaskStatus, valid: Option<TaskStatus>) -> Option<TaskStatus> {
         match self {
             Self::TrustsAddresses => valid.map(|valid| TaskStatus { container: sent.container, ..valid }),

@@ -1,4 +1,4 @@
-//! The cluster that is attacked, and what honest workers report in it.
+//! Sets up the cluster under attack, and builds the reports of honest workers.
 
 use std::net::IpAddr;
 
@@ -15,16 +15,16 @@ use crate::Run;
 use crate::event::Author;
 use crate::world::World;
 
-/// An attachable network, which every node serves.
+/// An attachable network that is available on every node.
 pub const SHARED: &str = "shared";
-/// A network of the service `db` only.
+/// A network that only the `db` service uses.
 pub const PRIVATE: &str = "private";
-/// The service that runs on the victim only, and its secret.
+/// The name of the service that runs only on the victim, and of its secret.
 pub const DB: &str = "db";
-/// A service in the private network that ran on the attacker's node before the attack.
+/// A service on the private network that ran on the attacker's node before the attack.
 const JOB: &str = "job";
 
-/// What an honest worker says about itself.
+/// Returns the node description that an honest worker sends.
 pub fn description(node: NodeId) -> NodeDescription {
     let bytes = node.bits().to_be_bytes();
     let key = MeshKey::new(std::array::from_fn(|at| bytes[at % 16]));
@@ -34,7 +34,8 @@ pub fn description(node: NodeId) -> NodeDescription {
 }
 
 impl Scenario {
-    /// Starts one manager, the victim with `db`, and the attacker with a task of a global service.
+    /// Creates a cluster with one manager, the victim running `db`, and the attacker running a task of a global
+    /// service.
     pub(super) fn new(seed: u64, mutant: Option<Mutant>) -> Self {
         let mut world = World::new(Run { seed, nodes: Some(1), mutant: None });
         world.be_calm();
@@ -56,7 +57,8 @@ impl Scenario {
         this
     }
 
-    /// Runs a task in the private network on the attacker's node, then removes its service. The access must end with it.
+    /// Runs a task on the private network on the attacker's node and then removes its service, which must revoke the
+    /// node's access to that network.
     fn run_job_on_attacker(&mut self) {
         let mut spec = service(JOB, &[PRIVATE]);
         spec.placement.constraints.extend(format!("node.id=={}", self.attacker).parse::<model::Constraint>().ok());
@@ -68,7 +70,7 @@ impl Scenario {
 
         let job = self.world.state().service_named(JOB).map(|job| (job.id, job.meta.version));
         let (service, seen) = job.expect("the job was created");
-        self.world.commit(Author::User, vec![Command::WithdrawService { service, seen }]);
+        self.world.commit(Author::User, vec![Command::RemoveService { service, seen }]);
         self.advance();
         for task in self.tasks_on(self.attacker).into_iter().filter(|task| task.service == service) {
             let status = TaskStatus { state: TaskState::Shutdown, revision: 1, ..TaskStatus::default() };
@@ -83,7 +85,7 @@ impl Scenario {
         self.world.commit(Author::User, vec![Command::UpdateNode { node, spec, seen }]);
     }
 
-    /// Has the victim report its new tasks as running.
+    /// Reports the victim's new tasks as running.
     pub(super) fn run_victim(&mut self) {
         for task in self.tasks_on(self.victim) {
             if !self.victim_reports.contains_key(&task.id) {
@@ -98,7 +100,7 @@ impl Scenario {
         self.world.state().tasks_on(node).map(|task| Task::clone(task)).collect()
     }
 
-    /// The next honest status of a running task, with addresses from its node's leases.
+    /// Returns the next honest status of a running task, with addresses from its node's leases.
     pub(super) fn running(&self, task: &Task) -> TaskStatus {
         let attachment = |on: &AttachmentSpec| {
             let network = self.world.state().network_named(&on.network)?;

@@ -1,4 +1,4 @@
-//! Clocks of nodes: each runs a little too fast or too slow, and shows a time that somebody sets now and then.
+//! Simulated node clocks. Each drifts slightly, and its wall-clock time is occasionally stepped.
 
 use std::time::Duration;
 
@@ -6,60 +6,60 @@ use model::Timestamp;
 
 use crate::random::Random;
 
-/// Thousandths of a second in a second.
+/// The rate of a clock without drift, in milliseconds per second.
 const WHOLE: u32 = 1000;
-/// Two machines' clocks run equally fast within one part in a hundred (ADR 25).
+/// The maximum drift in milliseconds per second. The clock rates of two machines differ by less than 1% (ADR 25).
 const DRIFT: u32 = 4;
-/// So far clocks are apart that somebody sees to, in seconds.
+/// The maximum skew of a reasonably synchronized clock, in seconds.
 const APART: u64 = 25;
 const DAY: i64 = 86_400;
 
-/// One node's.
+/// The clock of one node.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
-    /// So many thousandths of a second it counts in a second.
+    /// Milliseconds counted per real second.
     rate: u32,
-    /// So many seconds it shows too many.
+    /// Seconds by which the wall clock is ahead. Negative if it is behind.
     ahead: i64,
 }
 
 impl Clock {
-    /// One that nobody has set wrong yet.
+    /// Creates a clock with a random drift and no skew.
     pub fn new(random: &mut Random) -> Self {
         let faster = u32::try_from(random.below(u64::from(2 * DRIFT + 1))).unwrap_or_default();
         Self { rate: WHOLE - DRIFT + faster, ahead: 0 }
     }
 
-    /// Somebody sets the time that it shows. What it counts goes on as before.
+    /// Steps the wall clock to a new random skew. The monotonic time is not affected.
     pub fn set(&mut self, random: &mut Random) {
         self.ahead = ahead(random);
     }
 
-    /// What it has counted after so much time.
+    /// Converts a real duration to the duration that this clock measures.
     pub fn counts(self, time: Duration) -> Duration {
         time * self.rate / WHOLE
     }
 
-    /// How long it takes until it has counted so much.
+    /// Converts a duration measured by this clock to a real duration.
     pub fn takes(self, counted: Duration) -> Duration {
-        // Rounded up: by then it has.
+        // Round up, so that the clock has reached the value by then.
         counted * WHOLE / self.rate + Duration::from_nanos(1)
     }
 
-    /// What it shows at this time.
+    /// Returns this clock's wall-clock reading at the true time `time`.
     pub fn shows(self, time: Timestamp) -> Timestamp {
         shown(time, self.ahead)
     }
 }
 
-/// How many seconds a clock shows too many: seldom a whole day, or as many too few.
+/// Returns a random clock skew in seconds. Occasionally it is off by a full day in either direction.
 pub fn ahead(random: &mut Random) -> i64 {
     let seconds = i64::try_from(random.below(2 * APART + 1)).unwrap_or_default();
     let days = random.pick(&[0, 0, 0, 0, 0, 0, 0, 0, 1, -1]).unwrap_or_default();
     seconds - APART.cast_signed() + days * DAY
 }
 
-/// What a clock shows at this time that is so many seconds ahead.
+/// Returns `time` shifted by `ahead` seconds.
 pub fn shown(time: Timestamp, ahead: i64) -> Timestamp {
     Timestamp(time.0 + ahead * 1_000_000_000)
 }

@@ -1,4 +1,4 @@
-//! What a node does: processes begin and end under their shims, whoever is alive to see it.
+//! Simulates container processes. They start and exit under their shims, whether or not the daemon is running.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,16 +15,16 @@ use crate::invariants::Moment;
 use crate::mutant::Mutant;
 use crate::stacks::Behaviour;
 
-/// A container's shim.
+/// A simulated container shim.
 #[derive(Debug, Clone)]
 pub struct Shim {
-    /// Which run.
+    /// The run generation of the container.
     pub generation: u64,
     pub pid: u32,
     pub started_at: Timestamp,
-    /// When that was.
+    /// The virtual time at which the process started.
     pub since: Duration,
-    /// The exit record; `None` while the process runs.
+    /// The exit record, or `None` while the process is running.
     pub exit: Option<Exit>,
 }
 
@@ -56,7 +56,7 @@ impl World {
             Action::Probe(_) => self.probe(node, id),
             Action::Hook { turn, index, .. } => self.hook(node, id, turn, index),
             Action::Remove { .. } => self.remove(node, id),
-            // Nobody freezes processes here, and thawing one that is not frozen does nothing.
+            // The simulator never pauses containers, so resuming has no effect.
             Action::Resume => {}
         }
     }
@@ -108,7 +108,8 @@ impl World {
         }
     }
 
-    /// Gives a container its addresses: of the node's own parts of its networks, and nobody else's here. What it has it keeps.
+    /// Allocates unused addresses for a container from the node's address blocks. A container that already has
+    /// addresses keeps them.
     fn attach(&mut self, node: usize, id: ContainerId) {
         let agent = &self.nodes[node];
         let (Some(record), Some(assigned)) = (agent.containers.get(&id), &agent.daemon.assignments) else { return };
@@ -132,7 +133,8 @@ impl World {
         }
     }
 
-    /// A shim kills its container once the lease has ended that it runs by, whoever is alive.
+    /// Simulates the shim's lease check, which kills the container once the lease has expired, even if the daemon is
+    /// down.
     pub(super) fn lapse(&mut self, node: usize, container: ContainerId, generation: u64) {
         let (agent, now) = (&self.nodes[node], self.queue.now());
         let runs = agent.shims.get(&container).is_some_and(|shim| shim.runs() && shim.generation == generation);
@@ -151,7 +153,7 @@ impl World {
         }
     }
 
-    /// Lets the present process end in a while.
+    /// Schedules the container's current process to exit with `code` after a random delay.
     pub(super) fn end(&mut self, node: usize, container: ContainerId, least: u64, most: u64, code: i32) {
         let Some(generation) = self.nodes[node].shims.get(&container).map(|shim| shim.generation) else { return };
         let delay = self.random.millis(least, most);
@@ -171,7 +173,7 @@ impl World {
         self.judge(&Moment::Ends { node, container, code });
         if alive {
             self.hold_without_lease(node, container);
-            // After the news of its start, as both come from one shim.
+            // Deliver the exit after the start event, because both come from the same shim.
             let event = TaskEvent::Exited { generation, exit };
             self.queue.after(Duration::from_millis(61), Event::Happened { node, life, container, event });
         }
@@ -189,7 +191,7 @@ impl World {
         self.later(node, id, 5, 50, TaskEvent::Probed(probe));
     }
 
-    /// A hook of the run that is there; its container may end before it does.
+    /// Runs a lifecycle hook for the current run. The container may exit before the hook finishes.
     fn hook(&mut self, node: usize, id: ContainerId, turn: Turn, index: u32) {
         let Some(generation) = self.nodes[node].shims.get(&id).map(|shim| shim.generation) else { return };
         let end = match self.fails(5) {

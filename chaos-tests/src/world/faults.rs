@@ -1,4 +1,4 @@
-//! What breaks: daemons, leaders, streams, links, processes. And that it is healed.
+//! Injects faults into daemons, leaders, streams, network links and processes, and heals them.
 
 use model::{Availability, ContainerId, NodeId};
 
@@ -7,27 +7,28 @@ use super::clock;
 use super::executor::Shim;
 use crate::event::Event;
 
-/// When a leader is killed: around the plan of this number, from 1, that comes to the log.
+/// The point at which the leader is killed, relative to the Nth plan that reaches the log. N starts at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strike {
-    /// The plan is lost with it.
+    /// The leader is killed before the plan is committed, so the plan is lost.
     Before(u64),
-    /// The plan is in the log, and nobody knows.
+    /// The plan is committed, but the leader is killed before it learns that.
     After(u64),
 }
 
 impl World {
-    /// Nothing breaks, and nobody wants anything, but what is asked for from now on.
+    /// Disables random faults and random user actions.
     pub(crate) fn be_calm(&mut self) {
         self.chaos = false;
     }
 
-    /// From now on leaders' plans count, and one of them costs its leader's life.
+    /// Resets the plan counter and sets the point at which the leader is killed.
     pub(crate) fn strike(&mut self, strike: Option<Strike>) {
         (self.steps, self.strike) = (0, strike);
     }
 
-    /// Kills the leader if it is to be, and the whole daemon that it is in; containers go on, and a service manager starts it again.
+    /// Kills the leader and its daemon if `at` is the configured kill point, and returns whether it did. Containers
+    /// keep running, and the daemon restarts shortly afterwards.
     pub(super) fn struck(&mut self, at: Strike) -> bool {
         let is_hit = self.strike == Some(at);
         if is_hit {
@@ -46,7 +47,7 @@ impl World {
         let delay = self.random.millis(300, 5000) / self.crowd();
         self.queue.after(delay, Event::Fault);
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or_default();
-        // Among many nodes a fault seldom hits the one that leads: else none would ever do so.
+        // In a large cluster, faults must rarely hit the leader, or no leader would last long enough to make progress.
         let crowd = self.crowd();
         let may_lead = crowd == 1 || self.random.below(crowd.into()) == 0;
         match self.random.below(11) {
@@ -66,7 +67,7 @@ impl World {
             7 => {
                 self.trace.note(self.queue.now(), format!("the clock of node {node} is set"));
                 self.nodes[node].clock.set(&mut self.random);
-                // A node that is a manager may lead.
+                // The node might be the leader, so sometimes step the leader's clock too.
                 if may_lead && self.random.chance(30) {
                     self.manager.ahead = clock::ahead(&mut self.random);
                 }
@@ -85,7 +86,7 @@ impl World {
         }
     }
 
-    /// A process ends by itself.
+    /// Makes a random process on `node` exit unexpectedly.
     fn crash(&mut self, node: usize) {
         let shims = self.nodes[node].shims.iter();
         let running: Vec<ContainerId> = shims.filter(|(_, shim)| Shim::runs(shim)).map(|(id, _)| *id).collect();
@@ -95,7 +96,8 @@ impl World {
         }
     }
 
-    /// From now on nothing breaks, and nobody wants anything new. Also switches to a leader that has only the state.
+    /// Disables faults and user actions, heals all partitions and makes all nodes active. Also forces a leader change,
+    /// so that the new leader starts from the replicated state alone.
     pub fn heal(&mut self) {
         self.trace.note(self.queue.now(), "healed");
         self.chaos = false;

@@ -1,4 +1,4 @@
-//! Managers: one log, and one leader at a time that decides on it. A new leader has the state and nothing else.
+//! The simulated managers: one log and one leader at a time. A new leader starts with only the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,47 +18,47 @@ use crate::event::{Author, Event, Proposal};
 use crate::invariants::Moment;
 use crate::mutant::Mutant;
 
-/// As the leader's loop waits for further changes.
+/// The delay for which the real leader loop waits to batch further changes.
 const COALESCE: Duration = Duration::from_millis(5);
-/// So many entries a broken log loses with its leader.
+/// The number of entries that the `LosesEntries` mutant drops on a leader change.
 const LOST: usize = 8;
-/// How long an answer to a proposal may take.
+/// The timeout for the response to a proposal.
 const ANSWER: Duration = Duration::from_millis(200);
 
-/// The managers, seen as the one that leads.
+/// All managers of the cluster, modelled as the current leader.
 #[derive(Debug)]
 pub struct Manager {
     pub state: State,
     pub term: u64,
     pub leads: bool,
     pub ids: IdSource,
-    /// How many seconds its clock shows too many.
+    /// Seconds by which the leader's wall clock is ahead.
     pub ahead: i64,
     pub liveness: Liveness,
     pub balancers: Balancers,
     pub sessions: BTreeMap<usize, Session>,
-    /// Nodes that have not been told yet that a task of theirs is to end.
+    /// Nodes for which a task's stop is being held back until the load balancers have drained it.
     pub held: BTreeSet<usize>,
-    /// What it has still to look at.
+    /// The leader's work queue.
     agenda: Agenda,
-    /// States before the last entries, where these may be lost.
+    /// The states before the most recent entries, for the `LosesEntries` mutant.
     earlier: VecDeque<State>,
-    /// How many proposals it has made.
+    /// The number of proposals that this leader has made.
     proposals: u64,
-    /// Its plan that is under way.
+    /// The number of the leader's in-flight proposal.
     awaited: Option<u64>,
-    /// When the last one arrives: none arrives before it.
+    /// The arrival time of the leader's last proposal. Later proposals cannot overtake it.
     arrives: Duration,
-    /// Something of its term is in the log: nothing of earlier ones follows.
+    /// Whether an entry of this term is in the log, after which no entry of an earlier term can follow.
     confirmed: bool,
-    /// A node is down.
+    /// Whether any node is down.
     any_down: bool,
-    /// When it looks at what becomes of tasks on nodes that are down.
+    /// The time of the next check for tasks to orphan on nodes that are down.
     look_at: Option<Duration>,
-    /// Not before: what it has found is on its way into the log.
+    /// The earliest time for another orphan check, while the previous result is still in flight.
     looks_from: Duration,
     decide_due: bool,
-    /// When it looks for nodes that are late.
+    /// The time of the next check for missed heartbeats.
     deadline: Option<Duration>,
 }
 
@@ -101,13 +101,13 @@ impl World {
         self.commit(Author::Nodes, vec![Command::Bootstrap { cluster, bridge }, level]);
     }
 
-    /// Puts commands into the log at once.
+    /// Commits `commands` to the log immediately.
     pub(crate) fn commit(&mut self, author: Author, commands: Vec<Command>) {
         let (term, decided_on, now) = (self.manager.term, self.manager.state.clone(), self.wall_of_leader());
         self.land(Proposal { number: 0, term, author, now, decided_on, answered: true, commands });
     }
 
-    /// Sends commands towards the log: they may take a while, never arrive, or arrive without their author's knowledge.
+    /// Proposes `commands`. The proposal may be delayed or lost, or be committed without its author finding out.
     pub(super) fn propose(&mut self, author: Author, commands: Vec<Command>) {
         let mut delay =
             if self.chaos && self.random.chance(5) { self.random.millis(100, 400) } else { self.random.millis(1, 10) };
@@ -120,7 +120,7 @@ impl World {
         self.manager.proposals += 1;
         let number = self.manager.proposals;
         let proposal = Proposal { number, term, author, now, decided_on, answered: fate >= 10, commands };
-        // Statuses are proposed until they are in the log.
+        // Status reports are retried until they are committed, so they are never lost.
         if fate < 5 && author != Author::Reports {
             self.trace.note(self.queue.now(), "the proposal is lost");
         } else {
@@ -174,10 +174,10 @@ impl World {
         if is_step && self.struck(Strike::After(self.steps)) {
             return;
         }
-        // Nobody waits any more for an answer that comes late.
+        // Ignore a response that the leader is no longer waiting for.
         if answered && current && self.manager.awaited == Some(number) {
             self.manager.awaited = None;
-            // What a plan on an older state was refused for is still due.
+            // If a plan on a stale state was rejected, its work stays queued.
             if taken && !entry.commands.is_empty() {
                 self.manager.agenda.taken();
             }
@@ -205,14 +205,14 @@ impl World {
         }
     }
 
-    /// A balancer is further: ends of tasks may have waited for it.
+    /// Dispatches to the nodes whose task stops were held back, after a load balancer has made progress.
     pub(super) fn dispatch_held(&mut self) {
         for node in std::mem::take(&mut self.manager.held) {
             self.dispatch_soon(node);
         }
     }
 
-    /// Looks at tasks on nodes that are down, if there are any.
+    /// Schedules a check for tasks to orphan, if any node is down.
     fn look_soon(&mut self, delay: Duration) {
         let at = (self.queue.now() + delay).max(self.manager.looks_from);
         if self.manager.any_down && self.manager.look_at.is_none_or(|sooner| at < sooner) {
@@ -254,12 +254,12 @@ impl World {
         } else if self.manager.agenda.taken() {
             self.decide_soon(COALESCE);
         } else if let Some(at) = outcome.plan.wake_at {
-            // At least a moment later: the state may not have got there yet.
+            // Wait at least briefly, because the wake-up time may already be due while the state has not caught up.
             self.queue.after(at.since(now).max(COALESCE), Event::Decide { term, overdue: false });
         }
     }
 
-    /// The present leader is gone, with everything that it had in memory.
+    /// Removes the current leader with all of its in-memory state, and schedules an election.
     pub(super) fn depose(&mut self) {
         let (state, term, ids) = (self.manager.state.clone(), self.manager.term + 1, self.manager.ids);
         let state = self.manager.earlier.pop_back().unwrap_or(state);
@@ -290,7 +290,8 @@ impl World {
         self.deadline_soon();
     }
 
-    /// Waits until everything that was proposed before is in the log, or never will be: a plan made without it would do things twice.
+    /// Proposes an empty entry as a barrier. Once it is committed, every earlier proposal is either in the log or lost,
+    /// so the next plan cannot duplicate work.
     fn catch_up(&mut self) {
         self.propose(Author::Leader, Vec::new());
     }
@@ -317,7 +318,7 @@ impl World {
             return;
         }
         let now = self.queue.now();
-        // One that is still to come is in the queue already.
+        // A future deadline is already in the queue.
         self.manager.deadline = self.manager.deadline.filter(|at| *at > now);
         for Down(node) in liveness::step(&mut self.manager.liveness, liveness::Event::Tick, now) {
             self.commit(Author::Nodes, vec![Command::SetNodeState { node, state: NodeState::Down }]);
@@ -332,7 +333,7 @@ impl World {
         }
         if !lost.commands.is_empty() {
             self.propose(Author::Nodes, lost.commands);
-            // Should it not arrive.
+            // Check again in case the proposal is lost.
             self.manager.looks_from = now + ANSWER;
             self.look_soon(ANSWER);
         }

@@ -1,12 +1,13 @@
-//! The world: managers, agents, processes, users and faults on one queue, in one thread, on a virtual clock.
+//! The simulated world: managers, agents, processes, users and faults, driven by one event queue on a virtual clock in
+//! one thread.
 //!
-//! - `leader`: proposals, elections, deadlines of nodes
-//! - `session`: what managers and agents tell each other
-//! - `node`: daemons around the agent's cores
-//! - `executor`: what a node does: processes, shims, exit records
-//! - `clock`: what time nodes think it is
-//! - `users`: stacks applied, changed, stopped, removed
-//! - `faults`: what breaks, until it is healed
+//! - `leader`: proposals, elections and heartbeat deadlines
+//! - `session`: messages between managers and agents
+//! - `node`: the daemon that drives the agent's pure logic
+//! - `executor`: processes, shims and exit records
+//! - `clock`: per-node clock drift and skew
+//! - `users`: users who deploy, update, stop and remove stacks
+//! - `faults`: fault injection and healing
 
 mod clock;
 mod executor;
@@ -34,10 +35,11 @@ pub use faults::Strike;
 pub use leader::Manager;
 pub use node::{Node, Record};
 
-/// A run with more events a node goes round in circles: the longest honest ones stay below a third of it.
+/// A run with more events per node than this is considered a livelock. The longest correct runs stay below a third of
+/// it.
 const EVENTS_MAX: u64 = 60_000;
 
-/// Everything.
+/// The complete state of a simulation.
 #[derive(Debug)]
 pub struct World {
     pub(crate) queue: Queue,
@@ -46,25 +48,25 @@ pub struct World {
     pub(crate) mutant: Option<Mutant>,
     pub(crate) manager: Manager,
     pub(crate) nodes: Vec<Node>,
-    /// Where each of them is.
+    /// The index in `nodes` of each node ID.
     indexes: BTreeMap<NodeId, usize>,
-    /// What users have declared last, by name.
+    /// The most recently declared stacks, by name.
     pub(crate) stacks: BTreeMap<String, Stack>,
-    /// What must hold at every moment.
+    /// The invariants to check after each event.
     pub(crate) invariants: Vec<Box<dyn Invariant>>,
-    /// Whether users and faults are at work.
+    /// Whether random user actions and faults are enabled.
     pub(crate) chaos: bool,
     pub(crate) sessions_made: u64,
     pub(crate) entries: u64,
-    /// Plans of leaders that have come to the log.
+    /// The number of leader plans that have reached the log.
     steps: u64,
-    /// When a leader is to be killed.
+    /// The point at which to kill the leader, if any.
     strike: Option<Strike>,
     pub(crate) violation: Option<String>,
 }
 
 impl World {
-    /// A cluster that has just been made.
+    /// Creates a freshly bootstrapped cluster.
     pub fn new(Run { seed, nodes, mutant }: Run) -> Self {
         let mut random = Random::new(seed);
         let count = if random.chance(8) { 4 + random.below(5) } else { 1 + random.below(3) };
@@ -96,7 +98,7 @@ impl World {
         world
     }
 
-    /// Lets time pass; stops at the first thing that must not be.
+    /// Processes events until the virtual time `until`, or until an invariant is violated.
     pub fn run_until(&mut self, until: Duration) {
         while self.violation.is_none()
             && let Some(event) = self.queue.next(until)
@@ -139,7 +141,7 @@ impl World {
             Event::Happened { node, life, container, event } if self.lives(node, life) => {
                 self.happened(node, container, event);
             }
-            // Of a daemon that is dead.
+            // Discard the events of a daemon that has been killed.
             Event::Reconcile { .. }
             | Event::Tell { .. }
             | Event::Tick { .. }
@@ -148,32 +150,33 @@ impl World {
         }
     }
 
-    /// The node of this id.
+    /// Returns the node with the ID `id`.
     pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(*self.indexes.get(&id)?)
     }
 
-    /// How many times the usual number of nodes, and so of tasks and faults, there is.
+    /// Returns the cluster's size as a multiple of the usual three nodes. The numbers of tasks and faults scale with
+    /// it.
     pub(crate) fn crowd(&self) -> u32 {
         u32::try_from(self.nodes.len() / 3).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Virtual wall time.
+    /// Returns the true virtual wall-clock time.
     fn wall(&self) -> Timestamp {
         Timestamp(1_700_000_000_000_000_000).plus(self.queue.now())
     }
 
-    /// What a node's clock shows.
+    /// Returns the wall-clock time on `node`.
     pub(crate) fn wall_of(&self, node: usize) -> Timestamp {
         self.nodes[node].clock.shows(self.wall())
     }
 
-    /// What the leader's clock shows.
+    /// Returns the wall-clock time on the leader.
     pub(crate) fn wall_of_leader(&self) -> Timestamp {
         clock::shown(self.wall(), self.manager.ahead)
     }
 
-    /// Something must not be. The first one counts.
+    /// Records an invariant violation. Only the first one is kept.
     pub(crate) fn violate(&mut self, what: String) {
         if self.violation.is_none() {
             self.trace.note(self.queue.now(), format!("VIOLATION {what}"));
@@ -181,32 +184,32 @@ impl World {
         }
     }
 
-    /// What managers agree on.
+    /// Returns the replicated cluster state.
     pub fn state(&self) -> &State {
         &self.manager.state
     }
 
-    /// What must not be, if anything.
+    /// Returns the first invariant violation, if any.
     pub fn violation(&self) -> Option<&str> {
         self.violation.as_deref()
     }
 
-    /// What has happened.
+    /// Returns the event trace.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// How many entries have changed the state.
+    /// Returns the number of log entries that have changed the state.
     pub fn entries(&self) -> u64 {
         self.entries
     }
 
-    /// How many plans of leaders have come to the log, since one was last to be killed.
+    /// Returns the number of leader plans that have reached the log since the kill point was last set.
     pub fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// The virtual time.
+    /// Returns the current virtual time.
     pub fn now(&self) -> Duration {
         self.queue.now()
     }

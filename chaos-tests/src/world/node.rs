@@ -1,4 +1,4 @@
-//! A node: a daemon around the agent's cores, and what outlives the daemon.
+//! A simulated node: the daemon that drives the agent's pure logic, and the state that survives a daemon restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,69 +20,69 @@ use crate::invariants::{ports, volumes};
 use crate::mutant::Mutant;
 use crate::random::Random;
 
-/// One node.
+/// A simulated cluster node.
 #[derive(Debug)]
 pub struct Node {
     pub id: NodeId,
-    /// Counts daemons.
+    /// A counter that increases each time the daemon is killed.
     pub life: u64,
     pub alive: bool,
-    /// Nobody hears it.
+    /// Whether the node is partitioned from the managers.
     pub partitioned: bool,
-    /// Since when it lives and can be heard.
+    /// The time since which the daemon has been running and reachable.
     pub reachable_since: Option<Duration>,
-    /// The database: survives the daemon.
+    /// The container database. Survives daemon restarts.
     pub containers: BTreeMap<ContainerId, Record>,
-    /// Shims and their exit records: survive the daemon.
+    /// The shims and their exit records. They survive daemon restarts.
     pub shims: BTreeMap<ContainerId, Shim>,
-    /// Tasks that new connections are led to: the kernel's, which survives the daemon.
+    /// The tasks to which new connections are routed. This is kernel state, so it survives daemon restarts.
     pub balanced: BTreeSet<TaskId>,
-    /// The last assignments: survive the daemon.
+    /// The last assignments received. They survive daemon restarts.
     pub kept: Option<Assignments>,
-    /// Until when the node may run what must not run twice: survives the daemon, and its shims know it.
+    /// The expiry time of the node's lease for singletons. It survives daemon restarts, and the shims can read it.
     pub lease: Duration,
-    /// Volumes that have a name: nothing removes them.
+    /// The node's named volumes, which are never removed.
     pub volumes: BTreeSet<String>,
     pub clock: Clock,
     pub daemon: Daemon,
 }
 
-/// A container as it is on disk.
+/// A container's persisted record.
 #[derive(Debug, Clone)]
 pub struct Record {
     pub name: String,
     pub task: TaskId,
     pub service: ServiceId,
     pub slot: u32,
-    /// The fencing token of what must not run twice.
+    /// The fencing token, if the container is a singleton.
     pub fence: Option<u64>,
     pub spec: model::ContainerSpec,
     pub intent: RunIntent,
     pub life: Saved,
     pub status: TaskStatus,
-    /// The networks that it is on.
+    /// The networks that the container is attached to.
     pub networks: Vec<AttachmentSpec>,
-    /// Its addresses there.
+    /// The container's addresses on those networks.
     pub addresses: Vec<IpAddr>,
-    /// Ports of the node that lead to it.
+    /// The host ports that the container publishes.
     pub ports: Vec<u16>,
-    /// It is to run once, to its end.
+    /// Whether the container belongs to a job and runs once to completion.
     pub is_job: bool,
-    /// How often it has really been started.
+    /// The number of times that the container has actually been started.
     pub runs: u64,
-    /// How often its user has asked for another run.
+    /// The number of times that a user has requested another run.
     pub asked: u64,
 }
 
-/// What a daemon has in memory.
+/// A daemon's in-memory state.
 #[derive(Debug, Default)]
 pub struct Daemon {
     pub session: Option<u64>,
     pub assignments: Option<Assignments>,
     pub machines: BTreeMap<ContainerId, Machine>,
-    /// Last reports of tasks without a container.
+    /// The last statuses of tasks that have no container.
     pub reports: BTreeMap<TaskId, TaskStatus>,
-    /// Revisions that the session has been told.
+    /// The last status revision sent on the current session, per task.
     pub told: BTreeMap<TaskId, u64>,
     pub tell_due: bool,
     reconcile_due: bool,
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Every task's last status.
+    /// Returns the latest status of every task.
     pub fn statuses(&self) -> impl Iterator<Item = (TaskId, &TaskStatus)> {
         let of_containers = self.containers.values().map(|record| (record.task, &record.status));
         of_containers.chain(self.daemon.reports.iter().map(|(task, status)| (*task, status)))
@@ -181,7 +181,7 @@ impl World {
         Now { monotonic: self.nodes[node].clock.counts(self.queue.now()), wall: self.wall_of(node) }
     }
 
-    /// A daemon starts, and takes over what it finds.
+    /// Starts the node's daemon, which recovers the existing containers.
     pub(super) fn boot(&mut self, node: usize, life: u64) {
         let agent = &mut self.nodes[node];
         if agent.alive || agent.life != life {
@@ -198,19 +198,19 @@ impl World {
         self.reconcile_soon(node);
     }
 
-    /// Notes whether the node can be heard now.
+    /// Updates `reachable_since` after the node's daemon or network state has changed.
     pub(super) fn reach(&mut self, node: usize) {
         let (now, node) = (self.queue.now(), &mut self.nodes[node]);
         node.reachable_since = (node.alive && !node.partitioned).then(|| node.reachable_since.unwrap_or(now));
     }
 
-    /// What became of a container while no daemon looked.
+    /// Recovers a container after a daemon restart by replaying its shim's state.
     fn recover(&mut self, node: usize, id: ContainerId) {
         let forgets = self.mutant == Some(Mutant::ForgetsShims);
         let now = self.queue.now();
         let agent = &mut self.nodes[node];
         let Some(record) = agent.containers.get_mut(&id) else { return };
-        // Reports that the earlier daemon sent but had not saved yet are behind this one.
+        // Skip past any revisions that the previous daemon sent but did not persist.
         record.status.revision += 1 << 20;
         if record.fence.is_some() && record.life.goal == Goal::Run && agent.lease <= now {
             record.life.goal = Goal::Hold;
@@ -229,15 +229,15 @@ impl World {
         self.happened(node, id, TaskEvent::Tick);
     }
 
-    /// A daemon is killed.
+    /// Kills the node's daemon for a random time.
     pub(super) fn kill(&mut self, node: usize) {
-        // Only a daemon that is away for longer than a lease leaves its end to the shims.
+        // Lease enforcement falls to the shims only if the daemon is down for longer than a lease.
         let most = if self.mutant == Some(Mutant::OutlivesLease) { 30_000 } else { 8_000 };
         let away = self.random.millis(50, most);
         self.kill_for(node, away);
     }
 
-    /// A daemon is killed, and starts again after so long.
+    /// Kills the node's daemon and restarts it after `away`.
     pub(super) fn kill_for(&mut self, node: usize, away: Duration) {
         self.manager.sessions.remove(&node);
         let agent = &mut self.nodes[node];
@@ -252,7 +252,7 @@ impl World {
         self.queue.after(away, Event::Boot { node, life });
     }
 
-    /// A manager has renewed the node's lease.
+    /// Applies a lease renewal from the manager.
     pub(super) fn renew(&mut self, node: usize, session: u64, until: Duration) {
         let agent = &mut self.nodes[node];
         if agent.daemon.session != Some(session) || until <= agent.lease {
@@ -264,7 +264,7 @@ impl World {
         self.queue.at(until, Event::Reconcile { node, life });
     }
 
-    /// What has not begun, or has ended, for want of a lease goes on with the next one.
+    /// Puts a singleton on hold if the node's lease has expired, so that it starts again with the next lease.
     pub(super) fn hold_without_lease(&mut self, node: usize, id: ContainerId) {
         let (agent, now) = (&self.nodes[node], self.queue.now());
         let is_leased = agent.containers.get(&id).is_some_and(|record| record.fence.is_some());
@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// One move of a container's machine.
+    /// Feeds `event` to a container's state machine and schedules the resulting actions.
     pub(super) fn happened(&mut self, node: usize, id: ContainerId, event: TaskEvent) {
         let event = match self.mutant {
             Some(mutant) => mutant.event(event),
@@ -301,7 +301,7 @@ impl World {
         self.tick_soon(node);
     }
 
-    /// Brings record and report up to the machine.
+    /// Updates the container's persisted record and task status from its state machine.
     fn save(&mut self, node: usize, id: ContainerId) {
         let (wall, early) = (self.wall_of(node), self.mutant == Some(Mutant::ReportsEarly));
         let agent = &mut self.nodes[node];
@@ -464,7 +464,7 @@ impl World {
         self.happened(node, id, TaskEvent::Tick);
     }
 
-    /// A task takes over the container of the one that it continues.
+    /// Lets `task` adopt the container of its predecessor.
     fn adopt(&mut self, node: usize, task: &Task, id: ContainerId) {
         let agent = &mut self.nodes[node];
         let Some(record) = agent.containers.get_mut(&id) else { return };

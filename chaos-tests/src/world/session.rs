@@ -1,4 +1,5 @@
-//! Sessions: everything, then differences one way, statuses and heartbeats the other. A stream is in order, or it is gone.
+//! Dispatcher sessions. The manager sends full assignments and then diffs, and the agent sends statuses and heartbeats.
+//! A stream delivers messages in order until it breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,33 +14,33 @@ use crate::event::{Author, Event};
 use crate::invariants::Moment;
 use crate::mutant::Mutant;
 
-/// What a change of the packet filter takes.
+/// The time that an nftables update takes.
 const BALANCING: Duration = Duration::from_millis(5);
 
-/// The manager's end of a stream.
+/// The manager's side of a session.
 #[derive(Debug)]
 pub struct Session {
     pub number: u64,
-    /// When it began.
+    /// The time at which the session started.
     pub since: Duration,
     sequence: u64,
     told: Told,
-    /// What has changed for the node since.
+    /// The changes that have not been sent to the node yet.
     pub due: Changes,
-    /// Something of what it was told needs a lease.
+    /// Whether any assigned task needs a lease.
     leases: bool,
-    /// It is about to look for what is new.
+    /// Whether a dispatch is already scheduled.
     looks: bool,
-    /// When it looks again whether a task may be told to end.
+    /// The time of the next check whether a held-back task stop can be sent.
     looks_at: Option<Duration>,
-    /// The newest heartbeat, unless it has been answered.
+    /// The time of the latest heartbeat that has not been answered with a lease.
     beat: Option<Duration>,
-    /// When the last message arrives: none arrives before it.
+    /// The arrival time of the last message. Later messages cannot overtake it.
     arrives: Duration,
 }
 
 impl World {
-    /// An agent has found the leader, or not.
+    /// Opens a session for `node`, or schedules a retry if the leader is unreachable.
     pub(super) fn connect(&mut self, node: usize, life: u64) {
         if !self.lives(node, life) || self.nodes[node].daemon.session.is_some() {
             return;
@@ -80,7 +81,8 @@ impl World {
         self.queue.after(liveness::period(self.manager.liveness.patience()), Event::Beat { node, session: number });
     }
 
-    /// What a node says of itself. Every other one has what some services ask for.
+    /// Returns the description that `node` reports. Every second node has the label and the GPUs that some services
+    /// require.
     pub(crate) fn described(&self, node: usize) -> NodeDescription {
         let (mut labels, mut generic) = (BTreeMap::new(), BTreeMap::new());
         if node.is_multiple_of(2) {
@@ -91,7 +93,7 @@ impl World {
         NodeDescription { nano_cpus, memory, labels, generic, volumes, ..NodeDescription::default() }
     }
 
-    /// Says so again, if there is a session: the next one begins with it.
+    /// Schedules a description update if the node has a session. A new session always starts with one.
     pub(super) fn describe_soon(&mut self, node: usize) {
         if let Some(session) = self.nodes[node].daemon.session {
             let delay = self.random.millis(5, 60);
@@ -108,7 +110,7 @@ impl World {
         }
     }
 
-    /// The stream is lost; what is on its way never arrives.
+    /// Closes the node's session, dropping any messages in flight, and schedules a reconnect.
     pub(super) fn end_session(&mut self, node: usize) {
         self.manager.sessions.remove(&node);
         let agent = &mut self.nodes[node];
@@ -128,7 +130,7 @@ impl World {
             self.heard(node);
             if let Some(session) = self.manager.sessions.get_mut(&node) {
                 session.beat = Some(self.queue.now());
-                // As the dispatcher has it: only a lease answers a heartbeat.
+                // As in the real dispatcher, the only response to a heartbeat is a lease.
                 if session.leases {
                     self.dispatch_soon(node);
                 }
@@ -187,7 +189,8 @@ impl World {
         } else if self.manager.balancers.step(id, number, Progress::Unchanged { version }) {
             self.dispatch_held();
         }
-        // Behind the assignments of the same state, and only to a node that no other one takes over from.
+        // Send the lease after the assignments from the same state, and only to a ready node, whose tasks are not being
+        // replaced.
         let is_ready = self.manager.state.nodes.get(&id).is_some_and(|node| node.state == NodeState::Ready);
         if let Some(beat) = beat.filter(|_| is_ready) {
             self.manager.sessions.entry(node).and_modify(|session| session.beat = None);
@@ -222,7 +225,7 @@ impl World {
         ending.into_iter().for_each(|task| self.judge(&Moment::Told(task)));
     }
 
-    /// The packet filter is as a message says, and the managers learn of it.
+    /// Applies the load balancer backends of an assignment message and acknowledges it to the manager.
     pub(super) fn balance(&mut self, node: usize, session: u64, sequence: u64, tasks: BTreeSet<TaskId>) {
         if self.nodes[node].daemon.session != Some(session) {
             return;
@@ -234,7 +237,7 @@ impl World {
         }
     }
 
-    /// Sends the statuses that the session has not been told, now and then twice.
+    /// Sends the statuses that have not been sent on this session. During chaos, the message is sometimes duplicated.
     pub(super) fn tell(&mut self, node: usize) {
         let agent = &mut self.nodes[node];
         agent.daemon.tell_due = false;

@@ -1,4 +1,5 @@
-//! Users: they apply, change, scale, stop, start, restart and remove, and do not try again when it fails.
+//! Simulated users who deploy, update, scale, stop, start, restart and remove stacks. They do not retry failed
+//! requests.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::event::{Author, Event};
 use crate::stacks;
 
 const NAMES: [&str; 3] = ["shop", "blog", "jobs"];
-/// A larger cluster has no more users than these, but larger services.
+/// The maximum number of users. Beyond this, larger clusters get larger services instead.
 const USERS: u32 = 16;
 
 impl World {
@@ -64,7 +65,7 @@ impl World {
         self.stacks.insert(name.into(), stack);
     }
 
-    /// An operator lets a node take tasks, or no more of them, or none; or says in which zone it is.
+    /// Simulates an operator who changes the availability or the zone label of a random node.
     fn tend(&mut self) {
         let nodes: Vec<NodeId> = self.manager.state.nodes.keys().copied().collect();
         if self.random.chance(40) {
@@ -108,7 +109,7 @@ impl World {
         })))
     }
 
-    /// For one task, or for all of its service.
+    /// Returns a command that applies `action` to one random task, or to all tasks of its service.
     fn intent(&mut self, action: IntentAction) -> Option<Command> {
         let all: Vec<TaskId> = self.manager.state.tasks.in_order().map(|task| task.id).collect();
         let task = self.random.pick(&all)?;
@@ -120,7 +121,7 @@ impl World {
         Some(Command::SetIntent { tasks, action, ids: IdSource::new(self.random.bits()) })
     }
 
-    /// Everything is to go.
+    /// Removes all stacks.
     pub fn remove_everything(&mut self) {
         let stacks: BTreeSet<String> = self
             .manager

@@ -1,4 +1,4 @@
-//! Licences of all dependencies, held against `deny.toml`, without a tool that would have to be installed first.
+//! Checks the licences of all dependencies against `deny.toml`, without requiring an extra tool.
 
 use std::fs;
 use std::process::Command;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::source::root;
 
-/// Crates that name a file in place of an expression, and what the file was found to be.
+/// Crates that declare a licence file instead of an SPDX expression, with the licence found in that file.
 const BY_FILE: &[(&str, &str)] = &[("rust-criu", "MIT")];
 
 pub fn violations() -> Vec<String> {
@@ -38,7 +38,7 @@ fn packages() -> Value {
     serde_json::from_slice::<Value>(&output.stdout).unwrap()["packages"].clone()
 }
 
-/// The strings of `allow = [...]` below `[licenses]`.
+/// Returns the entries of `allow = [...]` in the `[licenses]` section of `deny.toml`.
 fn allowed() -> Vec<String> {
     let text = fs::read_to_string(root().join("deny.toml")).unwrap();
     let list = text.split("[licenses]").nth(1).and_then(|rest| rest.split("allow = [").nth(1)).unwrap_or_default();
@@ -46,7 +46,7 @@ fn allowed() -> Vec<String> {
     list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Evaluates an SPDX expression: one alternative of each OR, every part of each AND. `/` is an old way to write OR.
+/// Returns whether an SPDX expression is satisfied by the `allowed` licences. `/` is legacy syntax for `OR`.
 fn is_allowed(expression: &str, allowed: &[String]) -> bool {
     let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
     let words: Vec<&str> = spaced.split_whitespace().collect();

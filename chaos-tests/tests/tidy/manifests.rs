@@ -1,11 +1,12 @@
-//! The direction of dependencies between crates.
+//! Checks the direction of dependencies between the workspace's crates.
 
 use std::fs;
 
 use super::source::{crates, place};
 
-/// What each crate may use of this workspace. `manager` and `agent` meet only over the API; only the agent works with `net`
-/// and `image`; the shim, which is the parent of every container, knows nothing but the nouns. `cli` composes everything.
+/// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
+/// agent drives `net` and `image`. The shim is the parent of every container and depends only on `model`. `cli` wires
+/// everything together.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("api", &["model"]),
@@ -21,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("fuzz", &["model", "api", "compose-spec", "manager", "net", "image"]),
 ];
 
-/// What only a crate's tests may use: the agent's need the real shim to exec.
+/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim.
 const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim")];
 
 pub fn violations() -> Vec<String> {
@@ -46,7 +47,7 @@ pub fn violations() -> Vec<String> {
     found
 }
 
-/// Names of dependencies of every kind, with their lines, and whether only tests have them.
+/// Returns the line number and name of every dependency in `manifest`, and whether it is a dev-dependency.
 fn dependencies(manifest: &str) -> Vec<(usize, String, bool)> {
     let mut found = Vec::new();
     let (mut inside, mut of_tests) = (false, false);

@@ -1,4 +1,5 @@
-//! Which files a crate's roots reach. A file that no `mod` names is never compiled, and its tests never run.
+//! Checks that every source file is reachable from a crate root. A file that no `mod` declares is never compiled, and
+//! its tests never run.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +23,7 @@ pub fn violations() -> Vec<String> {
     found
 }
 
-/// Files that cargo compiles by itself, and those that the manifest names.
+/// Returns the crate roots that Cargo discovers automatically, and those that the manifest names.
 fn roots(krate: &Path) -> Vec<PathBuf> {
     let mut roots = vec![krate.join("src/lib.rs"), krate.join("src/main.rs")];
     for place in ["src/bin", "tests"] {
@@ -57,7 +58,7 @@ fn reach(path: &Path, is_root: bool, reached: &mut BTreeSet<PathBuf>) {
     }
 }
 
-/// `mod name;` of a file, and what `#[path = ""]` says before it.
+/// Returns each `mod name;` declaration in a file, with the value of its `#[path]` attribute, if any.
 fn declared(text: &str, code: &str) -> Vec<(String, Option<String>)> {
     let mut found = Vec::new();
     let mut given = None;

@@ -1,4 +1,4 @@
-//! Pure rooms: their code decides, and neither reads a clock nor draws a number nor touches the world.
+//! Checks that pure modules do not read clocks, use randomness or perform I/O.
 
 use std::path::{Path, PathBuf};
 
@@ -62,13 +62,14 @@ const PURE: &[&str] = &[
     "chaos-tests/src",
 ];
 
-/// The shells among them: what hands texts to a pure room, or prints.
+/// Paths inside pure directories that may perform I/O, such as binaries that parse arguments and print.
 const SHELLS: &[&str] = &["chaos-tests/src/bin"];
 
-/// Modules of `std` that touch the world; `std::net` and `std::time` have harmless parts, so their types are below.
+/// Modules of `std` that perform I/O. `std::net` and `std::time` are partly pure, so their impure types are listed
+/// individually below.
 const MODULES: &[&str] = &["fs", "process", "thread", "env", "os"];
 
-/// Names that mean clocks, sockets or randomness.
+/// Types that give access to clocks, sockets or randomness.
 const NAMES: &[&str] = &[
     "Instant",
     "SystemTime",
@@ -142,7 +143,7 @@ fn impurities(line: &str) -> Vec<String> {
     found
 }
 
-/// What of `std` a line names: `std::fs::read`, `use std::{fs, io}`.
+/// Returns the `std` modules that a line refers to, as in `std::fs::read` or `use std::{fs, io}`.
 fn std_modules(line: &str) -> Vec<&str> {
     let mut found = Vec::new();
     for (at, _) in line.match_indices("std::") {
@@ -151,7 +152,7 @@ fn std_modules(line: &str) -> Vec<&str> {
         }
         let rest = &line[at + "std::".len()..];
         match rest.strip_prefix('{') {
-            // A constant of the compiler's.
+            // `std::env::consts` contains only compile-time constants.
             None if rest.starts_with("env::consts") => {}
             Some(group) => found.extend(group.split(['}', ',', '{']).map(|item| first_word(item.trim()))),
             None => found.push(first_word(rest)),
@@ -164,7 +165,7 @@ fn first_word(text: &str) -> &str {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
 }
 
-/// Each name, and whether it begins a path (`name::`).
+/// Returns each identifier in `line`, and whether it starts a path (`name::`).
 fn words(line: &str) -> Vec<(&str, bool)> {
     let mut found = Vec::new();
     let mut rest = line;

@@ -1,14 +1,14 @@
-//! Rust sources as far as these rules look at them: without comments, texts and tests.
+//! Finds Rust source files and strips comments, literals and test code from them for the tidy checks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The workspace.
+/// Returns the workspace root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }
 
-/// Directories of the workspace's crates.
+/// Returns the directories of the workspace's crates.
 pub fn crates() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.retain(|path| path.join("Cargo.toml").is_file());
@@ -17,7 +17,7 @@ pub fn crates() -> Vec<PathBuf> {
     found
 }
 
-/// Every file below `directory` whose name ends so, in order; a directory that is not there has none.
+/// Returns every file below `directory` whose name ends with `ending`, sorted. A missing directory yields no files.
 pub fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut found = Vec::new();
@@ -32,7 +32,7 @@ pub fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Every Rust file of every crate: sources, tests, benchmarks, build scripts.
+/// Returns every Rust file of every crate: sources, tests, benchmarks, examples and build scripts.
 pub fn rust_files() -> Vec<PathBuf> {
     let places = |krate: PathBuf| {
         let inner = ["src", "tests", "benches", "examples"].map(|name| krate.join(name));
@@ -42,12 +42,12 @@ pub fn rust_files() -> Vec<PathBuf> {
     crates().into_iter().flat_map(places).collect()
 }
 
-/// `path:line`, relative to the workspace.
+/// Formats a location as `path:line`, relative to the workspace root.
 pub fn place(path: &Path, line: usize) -> String {
     format!("{}:{line}", path.strip_prefix(root()).unwrap_or(path).display())
 }
 
-/// A file's code with comments and literals blanked out, line by line in place.
+/// Returns a file's code with comments and literals replaced by spaces. Line numbers are preserved.
 pub fn code(path: &Path) -> String {
     blank(&fs::read_to_string(path).unwrap())
 }
@@ -71,7 +71,7 @@ fn blank(text: &str) -> String {
     out
 }
 
-/// Where the comment or literal that begins here ends; `None`: neither does.
+/// Returns the end of the comment or literal that starts at `at`, or `None` if none starts there.
 fn literal_end(chars: &[char], at: usize) -> Option<usize> {
     let after = |text: &str| chars[at..].iter().copied().take(text.len()).eq(text.chars());
     let in_word = at > 0 && (chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
@@ -108,7 +108,7 @@ fn quoted_end(chars: &[char], at: usize, quote: char) -> usize {
 fn raw_end(chars: &[char], at: usize) -> Option<usize> {
     let begin = at + chars[at..].iter().position(|c| *c == 'r')? + 1;
     let hashes = chars[begin..].iter().take_while(|c| **c == '#').count();
-    // `r#type` is a name.
+    // `r#type` is a raw identifier, not a raw string.
     chars.get(begin + hashes).filter(|c| **c == '"')?;
     let closes = |end: &usize| {
         chars[*end] == '"' && chars[end + 1..].iter().take(hashes).filter(|c| **c == '#').count() == hashes
@@ -116,7 +116,7 @@ fn raw_end(chars: &[char], at: usize) -> Option<usize> {
     (begin + hashes + 1..chars.len()).find(closes).map(|end| end + 1 + hashes)
 }
 
-/// The same without what only tests see.
+/// Returns `code` with all `#[cfg(test)]` items replaced by spaces.
 pub fn without_tests(code: &str) -> String {
     let mut out = code.to_owned();
     while let Some(begin) = out.find("#[cfg(test)]") {

@@ -2,11 +2,12 @@
 
 use super::source::{code, files, place, root, without_tests};
 
-/// Ways to reach the standard streams directly. `eprintln!` is the CLI's own macro, which escapes.
+/// Ways to write to the standard streams directly. `eprintln!` is not listed, because the CLI redefines it to escape
+/// its output.
 const RAW: &[&str] =
     &["io::stdout", "io::stderr", "stdout()", "stderr()", "print!", "println!", "eprint!", "write_raw"];
 
-/// Paths below `cli/src` that may, and what they write.
+/// Paths below `cli/src` that may write directly, with a description of what they write.
 const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
     ("verbosity.rs", "log lines with escaped fields"),
@@ -26,7 +27,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("demo", "the output of the demo container"),
 ];
 
-/// Words of a line that only asks about the terminal.
+/// Calls that only query the terminal. Lines that contain one are allowed.
 const QUERIES: &[&str] = &["is_terminal", "tcgetwinsize"];
 
 pub fn violations() -> Vec<String> {

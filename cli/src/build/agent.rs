@@ -1,4 +1,5 @@
-//! SSH agents that a RUN may ask: the caller's (`--ssh default`, `--ssh ID=SOCKET`), or one that has keys of files (`--ssh ID=KEY`).
+//! SSH agent forwarding for `RUN`: either an existing agent (`--ssh default`, `--ssh ID=SOCKET`) or a temporary agent
+//! loaded with key files (`--ssh ID=KEY`).
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileTypeExt;
@@ -10,25 +11,26 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 use crate::keeper::Keeper;
 
-/// The longest answer, as OpenSSH has it.
+/// The maximum size of an agent response in bytes, the same as in OpenSSH.
 const ANSWER_MAX: u32 = 256 << 10;
-/// How long an agent may take: it may ask its user whether it should sign.
+/// How long to wait for an agent response. The agent may prompt its user before signing.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// What `ssh-agent` runs: it tells the socket, and ends the agent when nobody holds its standard input any more.
+/// The script that `ssh-agent` runs. It prints the socket path and kills the agent when its standard input is closed.
 const KEEPER: &str = "trap '' INT; echo \"$SSH_AUTH_SOCK\"; cat > /dev/null; kill \"$SSH_AGENT_PID\"";
 
-/// An agent and its name in Dockerfiles.
+/// An SSH agent that is forwarded to a build.
 #[derive(Debug)]
 pub struct Agent {
-    /// Its name.
+    /// The ID that Dockerfiles use to refer to the agent.
     pub id: String,
     socket: PathBuf,
-    /// Of one that is this build's own.
+    /// Stops the agent on drop. Set only if the agent was started for this build.
     _keeper: Option<Keeper>,
 }
 
 impl Agent {
-    /// Reads `ID[=SOCKET|=KEY[,KEY]]`; without a socket it is the one of SSH_AUTH_SOCK.
+    /// Parses `ID[=SOCKET|=KEY[,KEY]]`, and starts an agent if key files are given. The socket defaults to
+    /// `SSH_AUTH_SOCK`.
     pub fn parse(text: &str) -> Result<Agent> {
         let invalid = |reason: String| Error::Flag { flag: "--ssh", value: text.to_owned(), reason };
         let (id, given) = text.split_once('=').unwrap_or((text, ""));
@@ -46,7 +48,7 @@ impl Agent {
         Ok(Agent { id, socket, _keeper: Some(keeper) })
     }
 
-    /// What the agent answers to one message.
+    /// Sends one message to the agent and returns its response.
     pub fn ask(&self, message: &[u8]) -> Result<Vec<u8>> {
         exchange(&self.socket, message).map_err(|source| Error::File {
             action: "ask the SSH agent at",
@@ -56,7 +58,7 @@ impl Agent {
     }
 }
 
-/// Starts an agent that has these keys. A passphrase is asked for at the terminal.
+/// Starts an agent and adds the comma-separated key files to it. `ssh-add` prompts on the terminal for any passphrase.
 fn with_keys(files: &str) -> Result<(PathBuf, Keeper), String> {
     let files: Vec<&str> = files.split(',').collect();
     for file in &files {

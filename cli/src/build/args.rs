@@ -1,4 +1,4 @@
-//! The command line of `orca build`.
+//! Command-line arguments of `orca build`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -20,124 +20,128 @@ use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// The largest secret.
+/// The maximum size of a build secret, in bytes.
 const SECRET_LIMIT: u64 = 500 << 10;
 
 /// Arguments of `orca build`.
 #[derive(Debug, Args)]
 pub struct BuildArgs {
-    /// Dockerfile; by default PATH/Dockerfile; - for standard input
+    /// Name of the Dockerfile, or - for standard input (default: PATH/Dockerfile)
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Name of the image
+    /// Name and optionally a tag for the image
     #[arg(short, long, value_name = "NAME[:TAG]")]
     tag: Vec<String>,
-    /// Value of an ARG: KEY=VALUE, or KEY for the value that it has here
+    /// Set a build-time variable; KEY alone takes its value from the environment
     #[arg(long, value_name = "KEY[=VALUE]")]
     build_arg: Vec<String>,
-    /// Label of the image
+    /// Set metadata for the image
     #[arg(long, value_name = "KEY[=VALUE]")]
     label: Vec<String>,
-    /// The stage that is wanted; by default the last
+    /// Set the target build stage (default: the last stage)
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
-    /// Do every step again
+    /// Do not use the cache when building the image
     #[arg(long)]
     no_cache: bool,
-    /// Do the steps of this stage again
+    /// Do not use the cache for the specified stages
     #[arg(long, value_name = "STAGE", value_delimiter = ',')]
     no_cache_filter: Vec<String>,
-    /// Pull the images that it begins with, even if they are here
+    /// Always attempt to pull all referenced images
     #[arg(long)]
     pull: bool,
-    /// Print only the image's id
+    /// Suppress the build output and print the image ID on success
     #[arg(short, long)]
     quiet: bool,
-    /// How it is shown: auto, plain, tty, quiet or rawjson
+    /// Set the type of progress output: auto, plain, tty, quiet or rawjson
     #[arg(long, default_value = "auto", value_name = "HOW", env = "BUILDKIT_PROGRESS", value_parser = Mode::parse)]
     progress: Mode,
-    /// Write the image's id into a file
+    /// Write the image ID to a file
     #[arg(long, value_name = "FILE")]
     iidfile: Option<PathBuf>,
-    /// Write what was built into a file, as JSON
+    /// Write build result metadata to a file as JSON
     #[arg(long, value_name = "FILE")]
     metadata_file: Option<PathBuf>,
-    /// What it is built for, such as linux/arm64; of several, as linux/amd64,linux/arm64, the node keeps its own
+    /// Set the target platforms, such as linux/amd64,linux/arm64; with several, the node stores only the image for its
+    /// own platform
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", value_delimiter = ',')]
     platform: Vec<String>,
-    /// Where the result goes: type=local|tar|oci|docker|image|registry|cacheonly,dest=PATH; PATH; -
+    /// Output destination: type=local|tar|oci|docker|image|registry|cacheonly,dest=PATH, a directory, or - for a tar
+    /// archive on standard output
     #[arg(short, long, value_name = "OUTPUT", value_parser = Output::parse)]
     output: Option<Output>,
-    /// Into the node's images; so by default
+    /// Load the result into the node's image store (default)
     #[arg(long, conflicts_with = "output")]
     load: bool,
-    /// To the registries of its names, too, with all of its platforms
+    /// Also push the image, with all its platforms, to the registry of each tag
     #[arg(long, conflicts_with = "output")]
     push: bool,
-    /// A file or a variable that only RUN --mount=type=secret sees: id=ID[,src=FILE|,env=NAME]
+    /// File or environment variable to expose to RUN --mount=type=secret: id=ID[,src=FILE|,env=NAME]
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
-    /// A further context: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://DIRECTORY[:TAG|@DIGEST]
+    /// Additional build context: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or
+    /// NAME=oci-layout://DIRECTORY[:TAG|@DIGEST]
     #[arg(long, value_name = "NAME=SOURCE")]
     build_context: Vec<String>,
-    /// An SSH agent that RUN --mount=type=ssh may ask: default, ID=SOCKET, or one with keys of files: ID=KEY[,KEY]
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
-    /// Take over what steps have made elsewhere: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
+    /// External cache source: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
     #[arg(long, value_name = "CACHE", value_parser = Cache::parse)]
     cache_from: Vec<Cache>,
-    /// Let others take over what steps make: NAME, type=registry,ref=NAME, type=local,dest=DIRECTORY, with mode=max that of all
-    /// stages; type=inline, so in any case
+    /// Cache export destination: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; mode=max exports all
+    /// stages; type=inline is always enabled
     #[arg(long, value_name = "CACHE", value_parser = CacheTo::parse)]
     cache_to: Vec<CacheTo>,
-    /// Allow what is not by default: device, network.host, security.insecure
+    /// Allow an extra privileged entitlement: device, network.host or security.insecure
     #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = ["device", "network.host", "security.insecure"])]
     allow: Vec<String>,
-    /// Only read the Dockerfile, and say what is wrong with it
+    /// Check the Dockerfile for problems without building
     #[arg(long)]
     check: bool,
-    /// Network of RUN: default, none or host
+    /// Set the networking mode for RUN instructions: default, none or host
     #[arg(long, value_name = "NETWORK", value_parser = ["default", "none", "host"])]
     network: Option<String>,
-    /// Entry for /etc/hosts of RUN
+    /// Add a custom host-to-IP mapping for RUN instructions
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     add_host: Vec<HostEntry>,
-    /// Size of /dev/shm of RUN
+    /// Size of /dev/shm for RUN instructions
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     shm_size: Option<u64>,
-    /// Resource limit of RUN: NAME=SOFT[:HARD]
+    /// Ulimit for RUN instructions: NAME=SOFT[:HARD]
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     ulimit: Vec<(String, Ulimit)>,
-    /// The cgroup that those of RUN are made in
+    /// Set the parent cgroup for RUN instructions
     #[arg(long, value_name = "PARENT")]
     cgroup_parent: Option<String>,
-    /// Memory limit of RUN
+    /// Memory limit for RUN instructions
     #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
     memory: Option<u64>,
-    /// Memory and swap together
+    /// Limit on memory plus swap
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     memory_swap: Option<u64>,
-    /// Relative CPU weight of RUN
+    /// CPU shares (relative weight) for RUN instructions
     #[arg(short, long, value_name = "WEIGHT")]
     cpu_shares: Option<u64>,
-    /// Microseconds in which the CPU quota may be used up
+    /// Limit the CPU CFS (Completely Fair Scheduler) period
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_period: Option<u64>,
-    /// Microseconds of CPU time in a period
+    /// Limit the CPU CFS (Completely Fair Scheduler) quota
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_quota: Option<i64>,
-    /// CPUs to run on, such as 0-2,4
+    /// CPUs in which to allow execution, such as 0-2,4
     #[arg(long, value_name = "CPUS")]
     cpuset_cpus: Option<String>,
-    /// Memory nodes to use, such as 0-1
+    /// Memory nodes in which to allow execution, such as 0-1
     #[arg(long, value_name = "NODES")]
     cpuset_mems: Option<String>,
 
-    /// A directory, a git repository (URL[#REF[:DIRECTORY]]), the URL of an archive or a Dockerfile, or - for one on standard input
+    /// Build context: a directory, a git repository (URL[#REF[:DIRECTORY]]), the URL of an archive or Dockerfile, or -
+    /// to read either from standard input
     path: String,
 }
 
-/// Makes an image from a Dockerfile.
+/// Builds an image from a Dockerfile.
 pub async fn build(host: &Host, args: BuildArgs) -> Result<()> {
     let mode = if args.quiet { Mode::Quiet } else { args.progress };
     let output = args.output();
@@ -171,7 +175,7 @@ impl BuildArgs {
             Some(_) if named.as_deref() == Some("-") => {
                 Some(Dockerfile { name: name.to_owned(), text: read_stdin()?, path: None })
             }
-            // It may be anywhere on this machine.
+            // With a local context, the Dockerfile may be outside the context directory.
             Some(file) if elsewhere(&self.path)?.is_none() => Some(read_dockerfile(file)?),
             _ => None,
         };
@@ -232,7 +236,7 @@ impl BuildArgs {
         Contexts::read(sources, self.cache_from.len())
     }
 
-    /// What every RUN's container has.
+    /// Returns the container settings shared by all `RUN` instructions.
     fn container(&self) -> ContainerSpec {
         let limits = Limits {
             memory: self.memory,
@@ -288,13 +292,14 @@ impl BuildArgs {
     }
 }
 
-/// `NAME=SOURCE`.
+/// Parses a `--build-context` value, `NAME=SOURCE`.
 fn context(text: &str) -> Result<(&str, &str)> {
     let (flag, reason) = ("--build-context", "expected NAME=SOURCE".into());
     text.split_once('=').ok_or_else(|| Error::Flag { flag, value: text.to_owned(), reason })
 }
 
-/// `KEY=VALUE`, or `KEY` for the value here, if it has one.
+/// Parses `--build-arg` values. A bare `KEY` takes its value from the environment and is skipped if the variable is
+/// unset.
 fn arguments(items: &[String]) -> Result<BTreeMap<String, String>> {
     let mut args = BTreeMap::new();
     for item in items {
@@ -310,7 +315,7 @@ fn arguments(items: &[String]) -> Result<BTreeMap<String, String>> {
     Ok(args)
 }
 
-/// The time of what is built, in seconds since 1970: as an argument of the build, else of this program's environment.
+/// Returns `SOURCE_DATE_EPOCH` in Unix seconds, from the build arguments or else from the environment.
 pub fn source_date_epoch(args: &BTreeMap<String, String>) -> Result<Option<i64>> {
     const NAME: &str = "SOURCE_DATE_EPOCH";
     let text = args.get(NAME).cloned().or_else(|| std::env::var(NAME).ok());
@@ -319,12 +324,12 @@ pub fn source_date_epoch(args: &BTreeMap<String, String>) -> Result<Option<i64>>
     value.parse().map(Some).map_err(invalid)
 }
 
-/// Whether the context is to have its `.git`, as BuildKit is told it.
+/// Returns whether BuildKit's `BUILDKIT_CONTEXT_KEEP_GIT_DIR` argument requests keeping `.git` in the context.
 pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
     args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").is_some_and(|value| matches!(value.as_str(), "1" | "true"))
 }
 
-/// `id=ID[,src=FILE|,env=NAME]`.
+/// Parses a `--secret` value, `id=ID[,src=FILE|,env=NAME]`, and returns the secret's ID and data.
 fn secret(text: &str) -> Result<(String, Vec<u8>)> {
     let invalid = |reason: String| Error::Flag { flag: "--secret", value: text.to_owned(), reason };
     let (mut id, mut source, mut variable) = (None, None, None);

@@ -1,4 +1,4 @@
-//! `orca builder …` and `orca buildx …`: there is one builder, the daemon itself.
+//! `orca builder` and `orca buildx`. The daemon is the only builder.
 
 use clap::{Args, Subcommand};
 
@@ -9,41 +9,41 @@ use crate::error::Result;
 use crate::output::format;
 use crate::output::table::Table;
 
-/// The verbs of `orca builder`.
+/// Subcommands of `orca builder`.
 #[derive(Debug, Subcommand)]
 pub enum BuilderVerb {
-    /// Make an image from a Dockerfile
+    /// Build an image from a Dockerfile
     Build(Box<BuildArgs>),
-    /// Forget what builds have kept
+    /// Remove build cache
     Prune(cache::PruneArgs),
 }
 
-/// The verbs of `orca buildx`.
+/// Subcommands of `orca buildx`.
 #[derive(Debug, Subcommand)]
 pub enum BuildxVerb {
-    /// Make an image from a Dockerfile
+    /// Build an image from a Dockerfile
     #[command(alias = "b")]
     Build(Box<BuildArgs>),
-    /// Show how much disk builds have kept
+    /// Show disk usage of the build cache
     Du(cache::UsageArgs),
-    /// Show the builder
+    /// Inspect the builder
     Inspect(InspectArgs),
-    /// List builders: the daemon itself
+    /// List builders (the daemon is the only builder)
     Ls,
-    /// Forget what builds have kept
+    /// Remove build cache
     Prune(cache::PruneArgs),
-    /// Show the version
+    /// Show version information
     Version,
 }
 
 /// Arguments of `orca buildx inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// Its name: default
+    /// Builder name (only "default" exists)
     name: Option<String>,
 }
 
-/// Carries out `orca builder`.
+/// Runs an `orca builder` subcommand.
 pub async fn builder(host: &Host, verb: BuilderVerb) -> Result<()> {
     match verb {
         BuilderVerb::Build(args) => build(host, *args).await,
@@ -51,7 +51,7 @@ pub async fn builder(host: &Host, verb: BuilderVerb) -> Result<()> {
     }
 }
 
-/// Carries out `orca buildx`.
+/// Runs an `orca buildx` subcommand.
 pub async fn buildx(host: &Host, verb: BuildxVerb) -> Result<()> {
     let platform = image::manifest::Platform::host();
     match verb {

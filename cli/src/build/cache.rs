@@ -1,4 +1,4 @@
-//! `orca builder prune` and `orca buildx du`: what builds have kept.
+//! Build cache commands: `orca builder prune` and `orca buildx du`.
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
 use clap::Args;
@@ -17,13 +17,13 @@ use crate::terminal;
 /// Arguments of `orca builder prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Ask nothing
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Only what fits: until=TIME, id=ID, description=TEXT
+    /// Provide filter values: until=TIME, id=ID or description=TEXT
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Keep so many bytes of what was used last
+    /// Amount of disk space to keep for the most recently used cache
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     keep_storage: Option<u64>,
 }
@@ -31,15 +31,15 @@ pub struct PruneArgs {
 /// Arguments of `orca buildx du`.
 #[derive(Debug, Args)]
 pub struct UsageArgs {
-    /// Every record with all that is known of it
+    /// Show the details of each cache record
     #[arg(long)]
     verbose: bool,
 }
 
-/// Forgets what builds have kept.
+/// Runs `orca builder prune`, which removes build cache entries.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let mut filters = docker_config::prune_filters(&args.filter, true)?;
-    // What is kept has no labels, so that of the file's filters only the age concerns it.
+    // Cache entries have no labels, so `until` is the only default filter from `config.json` that applies.
     filters.retain(|filter| args.filter.contains(filter) || filter.starts_with("until="));
     if !args.force {
         terminal::confirm_pruning("build cache", "all build cache", &filters)?;
@@ -53,7 +53,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     format::write(&text)
 }
 
-/// Forgets what builds have kept, as far as it fits, and lists it; how many bytes that gave.
+/// Removes the build cache entries that match `filters`, prints their IDs, and returns the number of bytes reclaimed.
 pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u64> {
     let request = PruneBuildCacheRequest { filters, keep: Some(0) };
     let entries = client.images.prune_build_cache(request).await?.into_inner().entries;
@@ -62,7 +62,7 @@ pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u6
     Ok(entries.iter().map(|entry| entry.size).sum())
 }
 
-/// Lists what builds have kept.
+/// Prints the disk usage of the build cache.
 pub async fn usage(host: &Host, args: UsageArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let entries = entries(&mut client).await?;
@@ -75,12 +75,12 @@ pub async fn usage(host: &Host, args: UsageArgs) -> Result<()> {
     format::write(&text)
 }
 
-/// What builds have kept.
+/// Fetches all build cache entries from the daemon.
 pub async fn entries(client: &mut Client) -> Result<Vec<BuildCacheEntry>> {
     Ok(client.images.list_build_cache(ListBuildCacheRequest {}).await?.into_inner().entries)
 }
 
-/// BuildKit's word for it.
+/// Returns BuildKit's type name for a cache entry.
 pub fn kind(entry: &BuildCacheEntry) -> &'static str {
     if entry.mount { "exec.cachemount" } else { "regular" }
 }

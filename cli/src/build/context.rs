@@ -1,4 +1,4 @@
-//! The files of a context: their names at once, what is in them when it is asked for.
+//! Build context files. The file list is sent first, and contents are sent when the daemon requests them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,32 +14,31 @@ use image::dockerfile::{self, IGNORE_SIZE_LIMIT, Ignore};
 
 use crate::error::{Error, Result};
 
-/// Bytes of one message.
+/// The maximum number of content bytes per message.
 const CHUNK: usize = 256 << 10;
-/// How many links lead to a Dockerfile.
+/// The maximum number of symlinks to follow when looking up a file, such as the Dockerfile, in an archive.
 const LINKS: usize = 8;
-/// The most directories within each other: no COPY takes more either.
+/// The maximum directory depth, which is also the limit for `COPY`.
 const DEPTH: usize = 256;
-/// What a file without a name is called in messages.
+/// The name of the anonymous spool file in error messages.
 const SPOOL: &str = "a file for the build context";
 
-/// A context.
+/// The files of a build context.
 #[derive(Debug)]
 pub enum Tree {
-    /// A directory of this machine.
+    /// A local directory.
     Directory {
-        /// Where.
         root: PathBuf,
-        /// What is left out.
+        /// The `.dockerignore` rules.
         ignore: Ignore,
-        /// Files in the order that they were told in, and their sizes.
+        /// The path and size of each file, in the order in which they were listed to the daemon.
         told: Vec<(PathBuf, u64)>,
     },
-    /// An archive.
+    /// An archive whose contents are stored in a temporary file.
     Archive {
-        /// The contents of its files.
+        /// The concatenated contents of all files.
         spool: File,
-        /// Its files.
+        /// The archive entries, with their offsets into `spool`.
         files: Vec<TarFile>,
     },
 }
@@ -49,7 +48,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> E
     move |source| Error::File { action, path, source }
 }
 
-/// A file without a name, which goes with its last descriptor.
+/// Creates an anonymous temporary file, which is deleted when its last descriptor is closed.
 pub fn spool() -> Result<File> {
     let dir = std::env::temp_dir();
     let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
@@ -57,7 +56,8 @@ pub fn spool() -> Result<File> {
     Ok(File::from(spool.map_err(|error| failed("make a file in", &dir)(error.into()))?))
 }
 
-/// What `.dockerignore` says: the one beside the Dockerfile with its name goes before the context's own.
+/// Reads the ignore rules. `<Dockerfile>.dockerignore` next to the Dockerfile takes precedence over the context's
+/// `.dockerignore`.
 pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<Ignore> {
     let beside = dockerfile.map(|path| {
         let mut name = path.as_os_str().to_owned();
@@ -77,7 +77,7 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<Ignore>
 }
 
 impl Tree {
-    /// A directory.
+    /// Creates a context from a local directory.
     pub fn directory(root: &Path, ignore: Ignore) -> Result<Tree> {
         let metadata = std::fs::metadata(root).map_err(failed("read the build context", root))?;
         if !metadata.is_dir() {
@@ -86,7 +86,7 @@ impl Tree {
         Ok(Tree::Directory { root: root.to_path_buf(), ignore, told: Vec::new() })
     }
 
-    /// An archive, read to its end.
+    /// Creates a context by reading an entire archive into a temporary file.
     pub fn archive(source: impl Read) -> Result<Tree> {
         let spool = spool()?;
         let mut writer = BufWriter::new(Spool::new(&spool));
@@ -97,7 +97,7 @@ impl Tree {
         Ok(Tree::Archive { spool, files })
     }
 
-    /// All that is in a directory, as it is now.
+    /// Creates a context by copying the current contents of a directory into a temporary file.
     pub fn gathered(root: &Path) -> Result<Tree> {
         let mut tree = Tree::directory(root, Ignore::default())?;
         let spool = spool()?;
@@ -122,7 +122,8 @@ impl Tree {
         Ok(Tree::Archive { spool, files })
     }
 
-    /// A file of an archive, if it has it; links are followed.
+    /// Reads a file from an archive context, following symlinks. Returns `None` if the file does not exist or the
+    /// context is a directory.
     pub fn archived(&self, path: &str) -> Result<Option<Vec<u8>>> {
         let Tree::Archive { files, .. } = self else { return Ok(None) };
         let mut wanted = dockerfile::clean(&format!("/{path}"));
@@ -146,7 +147,7 @@ impl Tree {
         Err(Error::Files(format!("{path} of the build context: too many levels of symlinks")))
     }
 
-    /// Leaves out what these rules ignore.
+    /// Removes ignored files from an archive context. A directory context is returned unchanged.
     pub fn ignoring(self, ignore: &Ignore) -> Tree {
         match self {
             Tree::Archive { spool, files } => Tree::Archive { spool, files: sent(files, ignore) },
@@ -154,7 +155,7 @@ impl Tree {
         }
     }
 
-    /// All files, each numbered by its place.
+    /// Lists all files. Other methods identify a file by its index in this list.
     pub fn list(&mut self) -> Result<Vec<BuildFile>> {
         match self {
             Tree::Archive { files, .. } => Ok(files.iter().map(archive_file).collect()),
@@ -167,7 +168,7 @@ impl Tree {
         }
     }
 
-    /// The content of a file.
+    /// Opens the file at the given index for reading.
     pub fn open(&self, number: usize) -> Result<Box<dyn Read>> {
         let missing = || Error::Files(format!("the daemon asks for file {number} of a context, which there is not"));
         match self {
@@ -191,14 +192,14 @@ impl Tree {
         }
     }
 
-    /// The digest of a file's content, in hex.
+    /// Returns the hex digest of a file's contents.
     pub fn digest(&self, number: usize) -> Result<String> {
         let digest =
             hash(self.open(number)?).map_err(|error| Error::Files(format!("{}: {error}", self.name(number))))?;
         Ok(digest.hex())
     }
 
-    /// As many bytes as the daemon was told that a file has.
+    /// Returns the file size that was reported to the daemon, in bytes.
     pub fn size(&self, number: usize) -> u64 {
         match self {
             Tree::Directory { told, .. } => told.get(number).map_or(0, |(_, size)| *size),
@@ -209,7 +210,7 @@ impl Tree {
         }
     }
 
-    /// What a file is called, for messages.
+    /// Returns a file's path for use in messages.
     pub fn name(&self, number: usize) -> String {
         match self {
             Tree::Directory { told, .. } => {
@@ -222,11 +223,12 @@ impl Tree {
     }
 }
 
-/// The files of an archive that are not ignored. The first hard link to one that is takes its place.
+/// Removes ignored entries from an archive. If a hard link's target is ignored, the first remaining link takes over the
+/// target's contents.
 fn sent(files: Vec<TarFile>, ignore: &Ignore) -> Vec<TarFile> {
     let name = |path: &[u8]| dockerfile::clean(&String::from_utf8_lossy(path));
     let mut kept = Vec::new();
-    // What a link to one that is ignored is instead.
+    // Maps the path of each ignored file to the entry that replaces hard links to it.
     let mut instead: BTreeMap<String, (ContextKind, u64)> = BTreeMap::new();
     for mut file in files {
         let path = name(&file.entry.path);
@@ -285,7 +287,7 @@ fn walk(
         }
         let whole = root.join(&path);
         let metadata = match std::fs::symlink_metadata(&whole) {
-            // It has gone meanwhile.
+            // The file was deleted after the directory was read.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             metadata => metadata.map_err(failed("read", &whole))?,
         };
@@ -303,7 +305,8 @@ fn walk(
     Ok(())
 }
 
-/// A file as the daemon is told of it: root's, whoever has it here. `None` for what can't be copied.
+/// Returns the metadata to send to the daemon, with root as the owner. Returns `None` for file types that cannot be
+/// copied.
 fn build_file(whole: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Result<Option<BuildFile>> {
     let kind = metadata.file_type();
     let (kind, size, target) = if kind.is_dir() {
@@ -320,7 +323,7 @@ fn build_file(whole: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Result
     Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target }))
 }
 
-/// Sends all that `source` has.
+/// Sends the contents of `source` in chunks, stopping early if `send` returns false.
 pub fn send_all(source: &mut dyn Read, name: &str, mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
     loop {
         let mut chunk = Vec::new();
@@ -332,7 +335,10 @@ pub fn send_all(source: &mut dyn Read, name: &str, mut send: impl FnMut(Vec<u8>)
     }
 }
 
-/// What remains of a file that has become shorter than was told is an error, and what is more is cut.
+/// Sends exactly `size` bytes of `source` in chunks, ignoring any extra bytes.
+///
+/// # Errors
+/// Fails if reading fails or `source` has fewer than `size` bytes.
 pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
     let mut left = size;
     while left > 0 {
@@ -352,7 +358,7 @@ pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl
     Ok(())
 }
 
-/// Whether bytes begin an archive, compressed or not.
+/// Returns whether `head` is the start of a tar archive or a compressed stream.
 pub fn is_archive(head: &[u8]) -> bool {
     head.starts_with(&[0x1f, 0x8b])
         || head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd])

@@ -1,4 +1,5 @@
-//! `--cache-from` and `--cache-to`: what steps have made, as images in registries or OCI layouts in directories; and such layouts as contexts.
+//! Build cache import and export (`--cache-from`, `--cache-to`) through registry images or OCI layout directories. Also
+//! reads OCI layouts that are used as build contexts.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,21 +19,21 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::registry::{find, logged_in, push_image, wait};
 
-/// Where what steps have made is kept.
+/// The location of an external build cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cache {
-    /// An OCI layout, and which image of it; none: the first.
+    /// An OCI layout directory and the image to use from it. `None` selects the first image.
     Directory(PathBuf, Option<Box<Descriptor>>),
-    /// An image.
+    /// An image in a registry.
     Registry(Reference),
 }
 
-/// Where it goes.
+/// A cache export destination (`--cache-to`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheTo {
-    /// None: it is in the image, as in every one that is built.
+    /// The destination. `None` means inline cache, which every built image contains.
     cache: Option<Cache>,
-    /// That of all stages, not only of the image.
+    /// Whether to export all stages (`mode=max`) instead of only those in the final image.
     is_max: bool,
 }
 
@@ -45,7 +46,8 @@ impl std::fmt::Display for Cache {
     }
 }
 
-/// What one flag says: the cache, none for `type=inline`, and its mode.
+/// Parses a `--cache-from` or `--cache-to` value into its location (`None` for `type=inline`) and mode. `path` is the
+/// key that names the directory: `src` or `dest`.
 fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<String>), String> {
     let name = |text: &str| text.parse::<Reference>().map(Cache::Registry).map_err(|error| error.to_string());
     if !text.contains('=') {
@@ -58,7 +60,7 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
             ("ref", value) => reference = Some(name(value)?),
             ("mode", value @ ("min" | "max")) => mode = Some(value.to_owned()),
             (key, value) if key == path => place = Some(PathBuf::from(value)),
-            // So it is in any case.
+            // These options are always enabled.
             ("oci-mediatypes" | "image-manifest", "true") => {}
             (key, value) => {
                 return Err(format!("{key}={value} is not known here: type, ref, {path} and mode=min|max are"));
@@ -76,12 +78,13 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
 }
 
 impl Cache {
-    /// Reads `--cache-from`: `NAME`, `type=registry,ref=NAME`, `type=local,src=DIRECTORY`.
+    /// Parses a `--cache-from` value: `NAME`, `type=registry,ref=NAME` or `type=local,src=DIRECTORY`.
     pub fn parse(text: &str) -> std::result::Result<Cache, String> {
         parse(text, "src")?.0.ok_or_else(|| "an inline cache is in an image: type=registry,ref=NAME".to_owned())
     }
 
-    /// Reads what is behind `oci-layout://`: `DIRECTORY`, which then has one image, `DIRECTORY:NAME` or `DIRECTORY@DIGEST`.
+    /// Resolves the text after `oci-layout://`: `DIRECTORY:NAME`, `DIRECTORY@DIGEST`, or `DIRECTORY` if the layout has
+    /// only one image.
     pub fn layout(place: &str) -> Result<Cache> {
         let (path, image) = if let Some((path, digest)) = place.split_once('@') {
             let digest: Digest = digest.parse().map_err(invalid)?;
@@ -95,7 +98,7 @@ impl Cache {
         Ok(Cache::Directory(path.into(), Some(Box::new(image))))
     }
 
-    /// Its manifest and its config, of an index those for `platform`.
+    /// Fetches the image's manifest and config. For an index, selects the image for `platform`.
     pub fn documents(&self, platform: &Platform, registries: &Registries) -> Result<(Vec<u8>, Vec<u8>)> {
         match self {
             Cache::Directory(path, image) => documents(path, image.as_deref(), platform),
@@ -106,7 +109,7 @@ impl Cache {
         }
     }
 
-    /// One of its layers; whoever takes it verifies it.
+    /// Opens a layer blob. The recipient must verify its digest.
     pub fn blob(&self, digest: &str, registries: &Registries) -> Result<Box<dyn Read>> {
         let digest: Digest = digest.parse().map_err(invalid)?;
         match self {
@@ -123,13 +126,14 @@ impl Cache {
 }
 
 impl CacheTo {
-    /// Reads `--cache-to`: `NAME`, `type=inline`, `type=registry,ref=NAME`, `type=local,dest=DIRECTORY`, with `mode=min|max`.
+    /// Parses a `--cache-to` value: `NAME`, `type=inline`, `type=registry,ref=NAME` or `type=local,dest=DIRECTORY`,
+    /// with an optional `mode=min|max`.
     pub fn parse(text: &str) -> std::result::Result<CacheTo, String> {
         let (cache, mode) = parse(text, "dest")?;
         Ok(CacheTo { cache, is_max: mode.as_deref() == Some("max") })
     }
 
-    /// What the daemon is asked for.
+    /// Returns the export mode to request from the daemon.
     pub fn export(&self) -> BuildCacheExport {
         match (&self.cache, self.is_max) {
             (None, _) => BuildCacheExport::None,
@@ -138,7 +142,7 @@ impl CacheTo {
         }
     }
 
-    /// Sends on the image `id`, in which the daemon has put what steps have made.
+    /// Exports the cache image `id`, which the daemon created, to this destination.
     async fn take(&self, client: &mut Client, id: &str, quiet: bool) -> Result<()> {
         match &self.cache {
             None => Ok(()),
@@ -148,19 +152,19 @@ impl CacheTo {
     }
 }
 
-/// Sends on the image `id` wherever it is wanted, and removes it from the node.
+/// Exports the cache image `id` to every destination, then removes the image from the node.
 pub async fn take_all(client: &mut Client, id: &str, wanted: &[CacheTo], quiet: bool) -> Result<()> {
     let mut sent = Ok(());
     for to in wanted {
         sent = sent.and(to.take(client, id, quiet).await);
     }
     let request = RemoveImageRequest { image: id.to_owned(), force: true, platform: None };
-    // With its last name it may have gone already.
+    // The image may already have been removed along with its last tag.
     let _ = client.node.remove_image(request).await;
     sent
 }
 
-/// Pushes an image under a name, which means on the node again what it meant.
+/// Pushes image `id` as `name`, then restores the local tag if it referred to another image before.
 async fn push(client: &mut Client, id: &str, name: &str, quiet: bool) -> Result<()> {
     let before = find(client, name).await?.map(|image| image.id);
     let tag = |source: &str| TagRequest { source: source.to_owned(), target: name.to_owned() };
@@ -172,7 +176,7 @@ async fn push(client: &mut Client, id: &str, name: &str, quiet: bool) -> Result<
     pushed
 }
 
-/// Writes an image into a directory as an OCI layout, in place of the one that was there.
+/// Writes an image to a directory as an OCI layout, replacing the previous image.
 async fn save(client: &mut Client, id: &str, path: &Path) -> Result<()> {
     let before = blobs(path).unwrap_or_default();
     let mut sink = Sink::open(&Output::Local(path.to_path_buf()))?;
@@ -216,7 +220,8 @@ fn index(layout: &Path) -> Result<Index> {
     Index::parse(&layout.display().to_string(), &read(&layout.join("index.json"))?).map_err(invalid)
 }
 
-/// The manifest and the config of a layout's image, or of its first, of an index those for `platform`.
+/// Reads the manifest and config of `image`, or of the layout's first image. For an index, selects the image for
+/// `platform`.
 fn documents(layout: &Path, image: Option<&Descriptor>, platform: &Platform) -> Result<(Vec<u8>, Vec<u8>)> {
     let shown = layout.display().to_string();
     let mut image = match image {
@@ -234,7 +239,7 @@ fn documents(layout: &Path, image: Option<&Descriptor>, platform: &Platform) -> 
     Ok((manifest, read(&blob(layout, &config.digest))?))
 }
 
-/// All blobs of a layout's first image.
+/// Returns the digests of all blobs of a layout's first image.
 fn blobs(layout: &Path) -> Result<BTreeSet<Digest>> {
     let (bytes, _) = documents(layout, None, &Platform::host())?;
     let manifest = Manifest::parse("the cache", &bytes).map_err(invalid)?;

@@ -1,4 +1,4 @@
-//! One build: what is asked of the daemon, and the answers to what it asks.
+//! The client side of a build stream: starts the build and serves the daemon's requests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,23 +27,22 @@ use crate::git::Access;
 use crate::image::way;
 use crate::registry;
 
-/// Files or digests in one message.
+/// The maximum number of files or digests per message.
 const BATCH: usize = 1000;
-/// Messages that wait for the daemon.
+/// The number of messages that can be queued for the daemon.
 const AHEAD: usize = 8;
 
-/// A Dockerfile as it was found.
+/// A loaded Dockerfile.
 #[derive(Debug, Clone)]
 pub struct Dockerfile {
-    /// For messages.
+    /// The name to use in messages.
     pub name: String,
-    /// Its text.
     pub text: Vec<u8>,
-    /// Where it is, if it is a file.
+    /// The path, if the Dockerfile was read from a local file.
     pub path: Option<PathBuf>,
 }
 
-/// Reads a Dockerfile.
+/// Reads a Dockerfile, falling back to `dockerfile` if `Dockerfile` does not exist.
 pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     use std::io::Read;
     let other = in_lower_case(path).filter(|other| !path.exists() && other.exists());
@@ -56,33 +55,34 @@ pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     Ok(Dockerfile { name, text, path: Some(path.to_path_buf()) })
 }
 
-/// What a Dockerfile that is called as usual may be called as well, as with Docker.
+/// Returns the path with the file name in lower case if that name is `Dockerfile`. Docker accepts both spellings.
 pub fn in_lower_case(path: &Path) -> Option<PathBuf> {
     path.ends_with(DOCKERFILE).then(|| path.with_file_name(DOCKERFILE.to_ascii_lowercase()))
 }
 
-/// A build.
+/// The inputs and destinations of one build.
 #[derive(Debug)]
 pub struct Job {
-    /// What the daemon is asked.
+    /// The request that starts the build.
     pub start: BuildStart,
-    /// Files by the context's name; the main one's is empty.
+    /// The build contexts by name. The main context has an empty name.
     pub trees: BTreeMap<String, Tree>,
-    /// OCI layouts that are contexts.
+    /// OCI layouts used as named contexts.
     pub layouts: Vec<Cache>,
-    /// What `RUN --mount=type=ssh` may ask.
+    /// The SSH agents available to `RUN --mount=type=ssh`.
     pub agents: Vec<Agent>,
-    /// Where others have put what steps have made.
+    /// The external caches to import.
     pub cache_from: Vec<Cache>,
-    /// Where it goes for others.
+    /// The destinations to export the cache to.
     pub cache_to: Vec<CacheTo>,
-    /// Where the result goes.
+    /// The destination of the build result.
     pub output: Output,
-    /// Nothing is said of what goes on to caches.
+    /// Whether to suppress progress output for cache exports.
     pub quiet: bool,
 }
 
-/// Has the daemon build, with the user's proxies where no others are given, and answers it.
+/// Runs a build on the daemon and serves the daemon's requests until the build finishes. The user's proxy settings are
+/// added as default build arguments.
 pub async fn execute(client: &mut Client, job: Job, show: &mut Show) -> Result<BuildDone> {
     let Job { mut start, trees, layouts, agents, cache_from: mut caches, cache_to, output, quiet } = job;
     for (name, value) in client.proxies() {
@@ -97,7 +97,7 @@ pub async fn execute(client: &mut Client, job: Job, show: &mut Show) -> Result<B
     let access = git_access(&start);
     let mut sink = Sink::open(&output)?;
     let (inputs, requests) = mpsc::channel(AHEAD);
-    // There is room for it.
+    // The channel is empty, so this does not block.
     let _ = inputs.send(BuildInput { input: Some(Input::Start(start)) }).await;
     let mut news = client.images.build(ReceiverStream::new(requests)).await?.into_inner();
     let held = Arc::new(Mutex::new(Held { trees, remotes: BTreeMap::new(), access, agents, caches, registries }));
@@ -128,14 +128,14 @@ pub async fn execute(client: &mut Client, job: Job, show: &mut Show) -> Result<B
     done.ok_or_else(|| Error::NotConverged("the daemon ended the build without a word".into()))
 }
 
-/// Returns the credentials that `ADD` may use for git repositories. As with BuildKit, the caller must offer them: otherwise a
-/// hostile Dockerfile could copy any private repository of the user and send it away in a `RUN`.
+/// Returns the credentials that `ADD` may use for git repositories. As with BuildKit, the user must opt in. Otherwise a
+/// hostile Dockerfile could copy any of the user's private repositories and exfiltrate it in a `RUN`.
 fn git_access(start: &BuildStart) -> Access {
     let is_git_secret = |id: &String| id.starts_with("GIT_AUTH_TOKEN") || id.starts_with("GIT_AUTH_HEADER");
     Access { ssh: !start.ssh.is_empty(), http: start.secrets.keys().any(is_git_secret) }
 }
 
-/// Answers one ask. What goes wrong here is told to the daemon, which says it with the line of the Dockerfile.
+/// Serves one request from the daemon. Errors are sent to the daemon, which reports them with the Dockerfile line.
 async fn answer(ask: BuildAsk, held: &Arc<Mutex<Held>>, inputs: &mpsc::Sender<BuildInput>) {
     let (held, to) = (held.clone(), inputs.clone());
     let input = match tokio::task::spawn_blocking(move || read(ask, &held, &to)).await {
@@ -143,27 +143,28 @@ async fn answer(ask: BuildAsk, held: &Arc<Mutex<Held>>, inputs: &mpsc::Sender<Bu
         Ok(Err(error)) => Input::Failed(error.to_string()),
         Err(_) => Input::Failed("reading the context failed".into()),
     };
-    // If the daemon has gone, its stream says why.
+    // If the daemon has disconnected, the response stream reports the error.
     let _ = inputs.send(BuildInput { input: Some(input) }).await;
 }
 
-/// The registries that the daemon asks without TLS, which then this program may ask so too.
+/// Returns the daemon's insecure registries, which the client may then also access without TLS.
 async fn insecure(client: &mut Client) -> Result<Vec<Insecure>> {
     let known = client.images.get_registries(GetRegistriesRequest {}).await?.into_inner().insecure;
     Ok(known.iter().filter_map(|name| Insecure::parse(name).ok()).collect())
 }
 
-/// What the daemon is answered from.
+/// The client-side resources used to serve the daemon's requests.
 struct Held {
     trees: BTreeMap<String, Tree>,
-    /// By what the Dockerfile says, and whether `.git` is wanted; without a tree until its files are asked for.
+    /// Remote sources, keyed by their reference in the Dockerfile and by whether to keep `.git`. The files are fetched
+    /// on first use.
     remotes: BTreeMap<(String, bool), (Remote, Option<Tree>)>,
-    /// The credentials for those remotes.
+    /// The git credentials that remote sources may use.
     access: Access,
     agents: Vec<Agent>,
-    /// Then layouts that are contexts.
+    /// The `--cache-from` sources, followed by the OCI layouts used as contexts.
     caches: Vec<Cache>,
-    /// Where those of them are that are images.
+    /// The registry client for caches that are stored in registries.
     registries: Registries,
 }
 
@@ -225,7 +226,7 @@ fn read(ask: BuildAsk, held: &Mutex<Held>, inputs: &mpsc::Sender<BuildInput>) ->
         }
         Some(What::Version(_)) => {
             let (remote, _) = held.remote(&ask)?;
-            // What is fetched later is of this version.
+            // Pin the version so that a later fetch gets the same content.
             let version = remote.pin()?;
             send(Input::Version(version.unwrap_or_default()));
         }
@@ -235,7 +236,7 @@ fn read(ask: BuildAsk, held: &Mutex<Held>, inputs: &mpsc::Sender<BuildInput>) ->
             send(Input::Content(agent.ask(&call.message)?));
         }
         Some(What::Cache(number)) => {
-            // A daemon of the release before does not say for which.
+            // A daemon of the previous release does not send the platform.
             let platform = ask.platform.parse().unwrap_or_else(|_| Platform::host());
             let (manifest, config) = held.cache(number)?.documents(&platform, &held.registries)?;
             [manifest, config].into_iter().all(|document| send(Input::Content(document)));

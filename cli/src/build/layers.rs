@@ -1,10 +1,11 @@
-//! What becomes of an image's layers while a build pulls or pushes it, in BuildKit's words. Pure.
+//! Formats layer pull and push progress during a build, in BuildKit's wording. Pure.
 
 use api::image::{LayerProgress, LayerState};
 
 use crate::output::human;
 
-/// What is done with a layer, and whether it is over; nothing where there is nothing to do.
+/// Returns the status label for a layer and whether that operation has finished, or `None` if the layer needs no work
+/// yet.
 pub fn status(layer: &LayerProgress) -> Option<(String, bool)> {
     let LayerProgress { digest, detail, .. } = layer;
     let detail = detail.as_deref().unwrap_or_default();
@@ -21,7 +22,7 @@ pub fn status(layer: &LayerProgress) -> Option<(String, bool)> {
     }
 }
 
-/// How far it is, as people read it: `1.05MB / 3.62MB`.
+/// Formats the transferred and total size, such as `1.05MB / 3.62MB`.
 pub fn share(layer: &LayerProgress) -> String {
     let current = match layer.state() {
         LayerState::Downloading | LayerState::Pushing => layer.current,

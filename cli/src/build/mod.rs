@@ -1,9 +1,15 @@
-//! `orca build`, and the builds of Compose files.
+//! `orca build`, and image builds for Compose files.
 //!
-//! [`args`] the command line · [`sources`] what a build begins with · [`job`] what is asked of the daemon, and the answers to what it
-//! asks · [`context`] the files of a directory or an archive · [`remote`] what is elsewhere · [`agent`] keys of SSH · [`show`] how it
-//! comes along, [`rawjson`] for programs, [`layers`] of images on their way · [`output`] where the result goes · [`cache`] what was kept ·
-//! [`exchange`] the same for others
+//! - [`args`]: command-line arguments
+//! - [`sources`]: resolves the Dockerfile and the build context
+//! - [`job`]: sends the build to the daemon and serves the daemon's requests
+//! - [`context`]: context files from a directory or an archive
+//! - [`remote`]: git repositories and URLs
+//! - [`agent`]: SSH agent forwarding
+//! - [`show`]: progress output, with [`rawjson`] for JSON and [`layers`] for layer transfers
+//! - [`output`]: the destination of the result
+//! - [`cache`]: the local build cache
+//! - [`exchange`]: cache import and export
 
 mod agent;
 mod args;

@@ -1,4 +1,4 @@
-//! Where the result of a build goes: `--output`.
+//! The destination of a build result (`--output`).
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -10,31 +10,31 @@ use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
 
-/// Chunks that wait for the disk.
+/// The number of chunks that can be queued for writing.
 const AHEAD: usize = 8;
 
-/// Where the result goes.
+/// The destination of a build result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Output {
-    /// Into the node's images, under further names.
+    /// Stores the image on the node, under the names given by `--tag`.
     #[default]
     Image,
-    /// Into the node's images under this name too.
+    /// Stores the image on the node, with this additional name.
     Named(String),
-    /// Into the node's images, under these names too, and to the registries of all names.
+    /// Stores the image on the node, with these additional names, and pushes every name to its registry.
     Pushed(Option<String>),
-    /// Its files into a directory.
+    /// Extracts the image's files into a directory.
     Local(PathBuf),
-    /// Its files as a tar; `-` is standard output.
+    /// Writes the image's files as a tar archive. `-` means standard output.
     Tar(PathBuf),
-    /// The image as an archive that is an OCI layout and Docker's at once.
+    /// Writes the image as an archive that is valid in both OCI layout and Docker format.
     Archive(PathBuf),
-    /// Nowhere.
+    /// Discards the result and keeps only the build cache.
     Cache,
 }
 
 impl Output {
-    /// Reads `type=local,dest=DIR`, `DIR`, `-`.
+    /// Parses an `--output` value such as `type=local,dest=DIR`, `DIR` or `-`.
     pub fn parse(text: &str) -> std::result::Result<Output, String> {
         if text == "-" {
             return Ok(Output::Tar("-".into()));
@@ -72,7 +72,7 @@ impl Output {
         }
     }
 
-    /// What the daemon is asked for.
+    /// Returns the export format to request from the daemon.
     pub fn export(&self) -> BuildExport {
         match self {
             Output::Image | Output::Named(_) | Output::Pushed(_) => BuildExport::Image,
@@ -82,18 +82,18 @@ impl Output {
         }
     }
 
-    /// Whether it goes to registries.
+    /// Returns whether the image is pushed to a registry.
     pub fn is_pushed(&self) -> bool {
         matches!(self, Output::Pushed(_))
     }
 
-    /// Whether something goes to standard output.
+    /// Returns whether the result is written to standard output.
     pub fn is_stdout(&self) -> bool {
         matches!(self, Output::Tar(path) | Output::Archive(path) if path == Path::new("-"))
     }
 }
 
-/// What takes the daemon's bytes.
+/// Writes the build result that the daemon streams to its destination.
 #[derive(Debug)]
 pub struct Sink {
     chunks: Option<mpsc::Sender<Vec<u8>>>,
@@ -101,7 +101,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Opens what the output needs, so that a path that can't be written is told before anything is built.
+    /// Opens the destination. Doing so before the build reports an unwritable path early.
     pub fn open(output: &Output) -> Result<Sink> {
         let (sender, chunks) = mpsc::channel(AHEAD);
         let work = match output {
@@ -122,7 +122,7 @@ impl Sink {
                     };
                     let mut chunks = Chunks { chunks, current: Vec::new(), taken: 0, any: false };
                     let extracted = extract(&mut chunks, &root, b"", options);
-                    // Without a chunk the build has failed, which says more.
+                    // If no data arrived, the build failed, and its error is more useful than the extraction error.
                     if !chunks.any {
                         return Ok(());
                     }
@@ -134,7 +134,7 @@ impl Sink {
         Ok(Sink { chunks: Some(sender), work: Some(work) })
     }
 
-    /// Takes the next bytes.
+    /// Queues a chunk for writing.
     pub async fn write(&mut self, bytes: Vec<u8>) -> Result<()> {
         if let Some(chunks) = &self.chunks
             && chunks.send(bytes).await.is_err()
@@ -144,7 +144,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Waits until all is written.
+    /// Waits until all chunks have been written.
     pub async fn finish(&mut self) -> Result<()> {
         self.chunks = None;
         match self.work.take() {
@@ -172,7 +172,7 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<JoinHa
     }))
 }
 
-/// What comes, as a reader.
+/// Adapts a channel of byte chunks to `Read`.
 struct Chunks {
     chunks: mpsc::Receiver<Vec<u8>>,
     current: Vec<u8>,

@@ -1,6 +1,6 @@
-//! What a build tells as BuildKit's `SolveStatus`, one object a line: `--progress rawjson`. Pure.
+//! Converts build events to BuildKit's `SolveStatus` JSON, one object per line (`--progress rawjson`). Pure.
 //!
-//! Source: `client/graph.go` of BuildKit.
+//! Source: `client/graph.go` in BuildKit.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use serde_json::{Map, Value, json};
 
 use super::layers::status;
 
-/// What was told of steps so far.
+/// Encodes build events as `SolveStatus` objects, and tracks the steps seen so far.
 #[derive(Debug, Default)]
 pub struct RawJson {
-    /// By number: digest, name, and when it began.
+    /// The vertex (digest, name and start time) of each step, by step number.
     steps: BTreeMap<u32, Value>,
-    /// When a step's work with a layer began.
+    /// The start time of each layer operation, by step number and status ID.
     layers: BTreeMap<(u32, String), String>,
 }
 
 impl RawJson {
-    /// The object of what is told at `now` (RFC 3339); `prefix` goes before the names of steps.
+    /// Returns the JSON object for an event that occurred at `now` (RFC 3339). `prefix` is prepended to step names.
     pub fn line(&mut self, told: &Told, prefix: &str, now: &str) -> Option<Value> {
         match told {
             Told::Step(step) => {

@@ -1,5 +1,7 @@
-//! What builds take from elsewhere: git repositories, and files of the web. This program fetches them, as the user's keys, proxies and
-//! networks are the ones that reach them, and the daemon is given them like files of this machine.
+//! Remote build sources: git repositories and HTTP URLs.
+//!
+//! The client fetches them, because it has the user's keys, proxies and network access. It then sends them to the
+//! daemon like local files.
 
 use std::fs::{DirBuilder, remove_dir_all};
 use std::io::{BufReader, ErrorKind, Read, Seek};
@@ -15,17 +17,17 @@ use crate::git::GitRef;
 use crate::keeper::{DIRECTORY, Keeper};
 use crate::registry::{direct, wait};
 
-/// Something that is elsewhere.
+/// A remote build source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remote {
-    /// Files of a repository.
+    /// A git repository.
     Repository(GitRef),
-    /// A file of the web.
+    /// A file at an HTTP or HTTPS URL.
     File(Url),
 }
 
 impl Remote {
-    /// Reads what names something elsewhere; `None` if it is a path.
+    /// Parses a git reference or an HTTP URL. Returns `None` if `text` is a local path.
     pub fn parse(text: &str) -> Option<Result<Remote>> {
         if let Some(repository) = GitRef::parse(text) {
             return Some(repository.map(Remote::Repository));
@@ -37,8 +39,8 @@ impl Remote {
         })
     }
 
-    /// What tells its content now from others without fetching it: a commit, which is the one that is fetched from then on, or what a
-    /// server says. `None`: nothing does.
+    /// Returns an identifier of the current content without fetching it: a commit, or the version that the server
+    /// reports, if any. Later fetches of a repository use the returned commit.
     pub fn pin(&mut self) -> Result<Option<String>> {
         match self {
             Remote::Repository(repository) => repository.pin().map(Some),
@@ -46,7 +48,7 @@ impl Remote {
         }
     }
 
-    /// Fetches it: the files of a repository, with `.git` only if that is asked for, or one file.
+    /// Fetches the repository's files or the single file. `.git` is included only if `keep_git_dir` is set.
     pub fn fetch(&self, keep_git_dir: bool) -> Result<Tree> {
         match self {
             Remote::Repository(repository) => {
@@ -59,7 +61,7 @@ impl Remote {
                 let spool = spool()?;
                 let file = wait(async { Ok(direct(Vec::new()).download(url, &spool).await?) })?;
                 let size = spool.metadata().map_err(failed("read", "the download"))?.len();
-                // As for BuildKit, only root reads what came from the web, unless --chmod says otherwise.
+                // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.
                 let entry = ContextEntry {
                     path: file.name.into_bytes(),
                     kind: ContextKind::File(size),
@@ -74,7 +76,7 @@ impl Remote {
     }
 }
 
-/// Downloads a file of the web to be read.
+/// Downloads a URL to a temporary file and returns a reader for it.
 pub fn open(url: &Url) -> Result<impl Read + use<>> {
     let mut spool = spool()?;
     wait(async { Ok(direct(Vec::new()).download(url, &spool).await?) })?;
@@ -87,7 +89,7 @@ fn failed(action: &'static str, what: impl Into<PathBuf>) -> impl FnOnce(std::io
     move |source| Error::File { action, path, source }
 }
 
-/// A commit's files in a directory, which goes with this value, or with this program.
+/// A temporary checkout of a commit. The directory is removed on drop or when the process exits.
 struct Checkout {
     root: PathBuf,
     _keeper: Keeper,
@@ -106,7 +108,8 @@ impl Checkout {
         Ok(checkout)
     }
 
-    /// Makes a directory that nobody else may look into; one that is there already is somebody else's.
+    /// Creates an empty directory with mode 0700. Existing directories are skipped, because they may belong to another
+    /// user.
     fn make() -> Result<Checkout> {
         for number in 0.. {
             let root = std::env::temp_dir().join(format!("orca-{}-{number}", std::process::id()));

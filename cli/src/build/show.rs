@@ -1,4 +1,5 @@
-//! How a build comes along, as BuildKit shows it: `#5 [2/3] RUN make`, its output with the time before it, `#5 DONE 1.2s`.
+//! Build progress in BuildKit's format: `#5 [2/3] RUN make`, then its output prefixed with the elapsed time, then `#5
+//! DONE 1.2s`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -17,21 +18,21 @@ use crate::output::safe::SafeText;
 use crate::output::table::printable;
 use crate::terminal;
 
-/// How much is shown.
+/// The format of build progress output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Every line.
+    /// Plain text that includes every line of output.
     Plain,
-    /// One line a step, redrawn.
+    /// One line per step, redrawn in place.
     Terminal,
-    /// BuildKit's objects.
+    /// BuildKit's `SolveStatus` JSON objects.
     Json,
-    /// Nothing.
+    /// No output.
     Quiet,
 }
 
 impl Mode {
-    /// Reads `--progress`.
+    /// Parses a `--progress` value.
     pub fn parse(text: &str) -> Result<Mode, String> {
         match text {
             "auto" if terminal::stderr_is_terminal() => Ok(Mode::Terminal),
@@ -44,12 +45,12 @@ impl Mode {
         }
     }
 
-    /// Whether people are told nothing.
+    /// Returns whether human-readable output is suppressed.
     pub fn is_quiet(self) -> bool {
         matches!(self, Mode::Quiet | Mode::Json)
     }
 
-    /// As a command of `compose` shows what it does.
+    /// Returns the mode that matches the progress style of the current `compose` command.
     pub fn chosen() -> Mode {
         match manner::style() {
             Style::Redrawn => Mode::Terminal,
@@ -60,7 +61,10 @@ impl Mode {
     }
 }
 
-/// Tells what a check has found, which is no success.
+/// Prints the warnings found by `--check`.
+///
+/// # Errors
+/// Returns exit code 1 if there are any warnings.
 pub fn tell_checked(prefix: &str, done: &BuildDone, mode: Mode) -> Result<()> {
     let found = match done.warnings.len() {
         0 => "no warnings found.".to_owned(),
@@ -74,26 +78,26 @@ pub fn tell_checked(prefix: &str, done: &BuildDone, mode: Mode) -> Result<()> {
     if done.warnings.is_empty() { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// A step under way.
+/// The display state of one build step.
 #[derive(Debug)]
 struct Step {
     name: String,
     began: Instant,
-    /// A line that has no end yet.
+    /// Output received after the last newline.
     partial: Vec<u8>,
-    /// What became of it.
+    /// The final status (`DONE`, `CACHED` or `ERROR`), or `None` while the step is running.
     state: Option<String>,
-    /// Its last line.
+    /// The most recent line of output.
     last: String,
-    /// What is done with layers: since when, how far it is, and whether it is over.
+    /// The start time, progress text and completion flag of each layer operation.
     layers: BTreeMap<String, (Instant, String, bool)>,
 }
 
-/// Shows the steps of one build, on standard error.
+/// Prints the progress of one build to standard error.
 #[derive(Debug)]
 pub struct Show {
     mode: Mode,
-    /// Which of several builds it is.
+    /// The name that distinguishes this build from others, such as a Compose service name.
     name: Option<String>,
     steps: BTreeMap<u32, Step>,
     began: Instant,
@@ -102,18 +106,18 @@ pub struct Show {
 }
 
 impl Show {
-    /// Of a build that has this name among others, if any.
+    /// Creates a progress display. If given, `name` is shown before each step.
     pub fn new(mode: Mode, name: Option<&str>) -> Show {
         let (steps, raw, name) = (BTreeMap::new(), RawJson::default(), name.map(str::to_owned));
         Show { mode, name, steps, began: Instant::now(), drawn: 0, raw }
     }
 
-    /// Goes before the names of steps.
+    /// Returns the prefix for step names: `[name] `, or an empty string.
     fn prefix(&self) -> String {
         self.name.as_ref().map(|name| format!("[{name}] ")).unwrap_or_default()
     }
 
-    /// Shows what the daemon tells.
+    /// Displays a build event from the daemon.
     pub fn tell(&mut self, told: &Told) {
         if self.mode == Mode::Json {
             let (prefix, now) = (self.prefix(), clock::now().to_rfc3339());
@@ -187,7 +191,7 @@ impl Show {
         }
     }
 
-    /// A line where every line is shown.
+    /// Prints a line in plain mode only.
     fn plain(&self, line: &str) {
         match self.mode {
             Mode::Plain => self.write(&format!("{line}\n")),
@@ -195,7 +199,7 @@ impl Show {
         }
     }
 
-    /// A line of its own.
+    /// Prints a line that is not part of any step, in plain and terminal modes.
     fn line(&mut self, line: &str) {
         self.plain(line);
         if self.mode == Mode::Terminal {
@@ -204,7 +208,7 @@ impl Show {
         }
     }
 
-    /// The lines of all steps, over those before.
+    /// Redraws all steps over the previous frame, in terminal mode only.
     fn draw(&mut self) {
         if self.mode != Mode::Terminal {
             return;
@@ -248,13 +252,13 @@ impl Show {
         self.steps.values().filter(|step| step.state.is_some()).count()
     }
 
-    /// What is drawn stays.
+    /// Draws the final frame and leaves it on the screen.
     pub fn finish(&mut self) {
         self.draw();
         self.drawn = 0;
     }
 
-    /// A reader that has gone away doesn't stop the work.
+    /// Writes to standard error. Write errors are ignored so that a closed pipe does not abort the build.
     fn write(&self, text: &str) {
         SafeText::new(text).eprint();
     }

@@ -1,4 +1,4 @@
-//! What a build begins with: its Dockerfile and its files, from a directory, standard input, a repository or the web.
+//! Resolves the Dockerfile and context of a build from a directory, standard input, a git repository or a URL.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -13,28 +13,28 @@ use super::job::{Dockerfile, in_lower_case, read_dockerfile};
 use super::remote::{Remote, open};
 use crate::error::{Error, Result};
 
-/// How a Dockerfile is called if nothing else is said.
+/// The default Dockerfile name.
 pub const DOCKERFILE: &str = "Dockerfile";
 
-/// What a build begins with.
+/// The Dockerfile and main context of a build.
 #[derive(Debug)]
 pub struct Sources {
-    /// The Dockerfile.
     pub dockerfile: Dockerfile,
-    /// The files.
+    /// The build context, or `None` if only a Dockerfile was given.
     pub tree: Option<Tree>,
-    /// Why there are none.
+    /// The reason why there is no build context.
     pub problem: Option<String>,
 }
 
 impl Sources {
-    /// Of a directory of this machine.
+    /// Uses a local directory as the context, applying its ignore rules.
     pub fn directory(root: &Path, dockerfile: Dockerfile) -> Result<Sources> {
         let ignore = ignore_rules(root, dockerfile.path.as_deref())?;
         Ok(Sources { dockerfile, tree: Some(Tree::directory(root, ignore)?), problem: None })
     }
 
-    /// Of `context`, which is a directory or elsewhere, and of its file `name`, or of `text` instead.
+    /// Resolves `context`, which is a local directory or a remote source. The Dockerfile is `text` if given, and
+    /// otherwise the file `name` in the context.
     pub fn of(context: &str, name: &str, text: Option<Dockerfile>, keep_git_dir: bool) -> Result<Sources> {
         let Some(remote) = elsewhere(context)? else {
             let dockerfile = text.map_or_else(|| read_dockerfile(&Path::new(context).join(name)), Ok)?;
@@ -46,7 +46,7 @@ impl Sources {
         }
     }
 
-    /// Of an archive, or of a Dockerfile by itself.
+    /// Reads a stream that contains either a context archive or only a Dockerfile.
     pub fn stream(mut source: impl Read, file: &str, text: Option<Dockerfile>) -> Result<Sources> {
         let failed = |source| Error::Terminal { action: "read the build context", source };
         let mut head = Vec::new();
@@ -88,24 +88,26 @@ impl Sources {
     }
 }
 
-/// What a context means that is no directory here.
+/// Parses `context` as a remote source. Returns `None` if it is a local path.
 pub fn elsewhere(context: &str) -> Result<Option<Remote>> {
     if Path::new(context).is_dir() { Ok(None) } else { Remote::parse(context).transpose() }
 }
 
-/// Contexts beside the main one.
+/// Additional named build contexts (`--build-context`).
 #[derive(Debug, Default)]
 pub struct Contexts {
-    /// What the daemon is told of each: an image, or nothing of files that the client has.
+    /// The source to send to the daemon for each name: an image reference, or an empty string if the client serves the
+    /// files.
     pub told: BTreeMap<String, String>,
-    /// Those files.
+    /// The contexts whose files the client serves.
     pub trees: BTreeMap<String, Tree>,
-    /// OCI layouts.
+    /// The contexts that are OCI layouts.
     pub layouts: Vec<Cache>,
 }
 
 impl Contexts {
-    /// Reads them by name. Layouts are asked for by their numbers, behind so many caches.
+    /// Resolves `(name, source)` pairs. The daemon requests layouts by index, and their indexes start at `caches`, the
+    /// number of cache sources.
     pub fn read<'a>(sources: impl IntoIterator<Item = (&'a str, &'a str)>, caches: usize) -> Result<Contexts> {
         let mut found = Contexts::default();
         for (name, source) in sources {
@@ -126,7 +128,7 @@ impl Contexts {
     }
 }
 
-/// The files of a further context, which is a directory or elsewhere.
+/// Loads an additional context from a local directory or a remote source.
 fn further(source: &str) -> Result<Tree> {
     match elsewhere(source)? {
         None if source.contains("://") => Err(Error::Unsupported {

@@ -1,4 +1,4 @@
-//! `orca compose build`, and the builds that `up`, `create`, `run` and `watch` begin with.
+//! `orca compose build`, and the implicit builds of `up`, `create`, `run` and `watch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,52 +21,52 @@ use crate::registry;
 /// Arguments of `orca compose build`.
 #[derive(Debug, Args)]
 pub struct BuildArgs {
-    /// Value of an ARG of all services: KEY=VALUE, or KEY for the value that it has here
+    /// Set a build-time variable for all services; KEY alone takes its value from the environment
     #[arg(long, value_name = "KEY[=VALUE]")]
     build_arg: Vec<String>,
-    /// Only read the Dockerfiles, and say what is wrong with them
+    /// Check the Dockerfiles for problems without building
     #[arg(long)]
     check: bool,
-    /// Memory limit of RUN
+    /// Memory limit for RUN instructions
     #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
     memory: Option<u64>,
-    /// Do every step again
+    /// Do not use the cache when building images
     #[arg(long)]
     no_cache: bool,
-    /// Pull the images that they begin with, even if they are here
+    /// Always attempt to pull newer versions of base images
     #[arg(long)]
     pull: bool,
-    /// Push the images when they are built
+    /// Push service images after building them
     #[arg(long)]
     push: bool,
-    /// Print nothing
+    /// Suppress the build output
     #[arg(short, long)]
     quiet: bool,
-    /// An SSH agent that RUN --mount=type=ssh may ask: default, ID=SOCKET, or one with keys of files: ID=KEY[,KEY]
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
-    /// Also the services that these depend on
+    /// Also build dependencies (transitively)
     #[arg(long)]
     with_dependencies: bool,
-    /// Services; none means all
+    /// Services to build (default: all)
     services: Vec<String>,
 }
 
-/// When images are built before containers are made.
+/// Flags that control whether images are built before containers are created.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct BuildFlags {
-    /// Build images before, even if they are here
+    /// Build images before creating containers, even if they exist
     #[arg(long, conflicts_with = "no_build")]
     pub build: bool,
-    /// Build no image, even if it is missing
+    /// Do not build an image, even if it is missing
     #[arg(long)]
     pub no_build: bool,
-    /// Do not show how builds come along
+    /// Suppress the build output
     #[arg(long)]
     pub quiet_build: bool,
 }
 
-/// What one call says of all builds.
+/// Command-line options that apply to every build in one invocation.
 #[derive(Debug, Default)]
 struct Over {
     args: BTreeMap<String, String>,
@@ -77,7 +77,7 @@ struct Over {
     push: bool,
     quiet: bool,
     ssh: Vec<String>,
-    /// For every platform that is named, not only for that of the containers.
+    /// Whether to build every listed platform instead of only the platform that the containers run on.
     every_platform: bool,
 }
 
@@ -87,7 +87,7 @@ impl Over {
     }
 }
 
-/// Builds the images of services.
+/// Runs `orca compose build`.
 pub async fn build(host: &Host, project: &ProjectArgs, args: BuildArgs) -> Result<()> {
     let no_deps = !args.with_dependencies;
     let loaded = project.read(Reading { services: args.services.clone(), no_deps, ..Reading::default() })?;
@@ -126,13 +126,13 @@ pub async fn build(host: &Host, project: &ProjectArgs, args: BuildArgs) -> Resul
     checked
 }
 
-/// Builds what is missing, or with the flag everything that can be built, of these services.
+/// Builds the missing images of these services, or all their buildable images with `--build`.
 pub async fn ensure(client: &mut Client, loaded: &Loaded, keys: &BTreeSet<&str>, flags: BuildFlags) -> Result<()> {
     let due = due(client, loaded, keys, flags).await?;
     build_services(client, loaded, &due, flags.quiet_build).await
 }
 
-/// The images that [`ensure`] would build.
+/// Returns the images that would be built for these services, without building them.
 pub async fn foreseen(
     client: &mut Client,
     loaded: &Loaded,
@@ -164,7 +164,7 @@ async fn due(
     Ok(due)
 }
 
-/// Builds the images of these services, and before them those that they begin with.
+/// Builds the images of these services, after any service images that they are based on.
 pub async fn build_services(client: &mut Client, loaded: &Loaded, due: &BTreeSet<String>, quiet: bool) -> Result<()> {
     let over = Over { quiet, ..Over::default() };
     for (service, build) in builds(loaded, |service| due.contains(service.name))? {
@@ -173,7 +173,7 @@ pub async fn build_services(client: &mut Client, loaded: &Loaded, due: &BTreeSet
     Ok(())
 }
 
-/// How the chosen services are built, each after those whose images it begins with.
+/// Returns the build definitions of the selected services, each ordered after the builds whose images it uses.
 fn builds(loaded: &Loaded, chosen: impl Fn(&Service<'_>) -> bool) -> Result<Vec<(String, Build)>> {
     let mut wanted: Vec<String> = Vec::new();
     let mut found: BTreeMap<String, Build> = BTreeMap::new();
@@ -268,7 +268,7 @@ fn job(loaded: &Loaded, service: &str, build: &Build, over: &Over) -> Result<Job
     let cache_from = cache_from.map_err(|reason| wrong("cache_from", reason))?;
     let cache_to = build.cache_to.iter().map(|text| CacheTo::parse(text)).collect::<Result<_, _>>();
     let cache_to = cache_to.map_err(|reason| wrong("cache_to", reason))?;
-    // As in Compose, an image without a name of its own stays here.
+    // As in Compose, an image is pushed only if the service has an explicit `image` name.
     let is_named = loaded.project.services().any(|own| own.name == service && own.image().is_some());
     let output = if over.push && is_named { Output::Pushed(None) } else { Output::Image };
     Ok(Job { start, trees, layouts, agents, cache_from, cache_to, output, quiet: over.mode().is_quiet() })

@@ -1,4 +1,5 @@
-//! Volumes that are there, but not as the file has them now: Compose asks whether to make them again, and so does this.
+//! Handles existing volumes whose configuration differs from the Compose file. Like Docker Compose, Orca asks whether
+//! to recreate them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +13,11 @@ use crate::error::Result;
 use crate::output::{manner, progress};
 use crate::terminal;
 
-/// What begins the labels that Compose itself gives.
+/// The prefix of the labels that Compose sets.
 const OWN_LABELS: &str = "com.docker.compose.";
 
-/// Makes volumes that the file has changed again, with the containers that use them, if the user wants that: what is in them is lost.
+/// Removes each diverged volume and the containers that use it so that they are recreated, if the user confirms. The
+/// volume's data is lost.
 pub async fn renew(client: &mut Client, stack: &Stack, yes: bool) -> Result<()> {
     for name in changed(client, stack).await? {
         let question = format!(
@@ -40,7 +42,7 @@ pub async fn renew(client: &mut Client, stack: &Stack, yes: bool) -> Result<()> 
     Ok(())
 }
 
-/// Volumes of the project that exist with other options or labels than its file gives them.
+/// Returns the project's existing volumes whose options or labels differ from the Compose file.
 pub async fn changed(client: &mut Client, stack: &Stack) -> Result<BTreeSet<String>> {
     let declared: BTreeMap<&str, &VolumeSpec> = stack.services.iter().flat_map(named).collect();
     if declared.is_empty() {
@@ -67,7 +69,7 @@ fn uses(service: &ServiceSpec, volume: &str) -> bool {
     named(service).any(|(name, _)| name == volume)
 }
 
-/// The user's own labels.
+/// Returns the labels that were not set by Compose.
 fn own_labels(all: &BTreeMap<String, String>) -> Vec<(&String, &String)> {
     all.iter().filter(|(key, _)| !key.starts_with(OWN_LABELS)).collect()
 }

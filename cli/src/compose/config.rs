@@ -13,67 +13,67 @@ use crate::output::table::Table;
 /// Arguments of `orca compose config`.
 #[derive(Debug, Args)]
 pub struct ConfigArgs {
-    /// yaml or json; table, too, for --variables
+    /// Format the output: yaml or json, or table with --variables
     #[arg(long, value_parser = ["yaml", "json", "table"])]
     format: Option<String>,
-    /// Only check; print nothing
+    /// Only validate the configuration, don't print anything
     #[arg(short, long)]
     quiet: bool,
-    /// Only the services' names
+    /// Print the service names, one per line
     #[arg(long)]
     services: bool,
-    /// Only the volumes' names
+    /// Print the volume names, one per line
     #[arg(long)]
     volumes: bool,
-    /// Only the networks' names
+    /// Print the network names, one per line
     #[arg(long)]
     networks: bool,
-    /// Only the models' names
+    /// Print the model names, one per line
     #[arg(long)]
     models: bool,
-    /// Only the images' names
+    /// Print the image names, one per line
     #[arg(long)]
     images: bool,
-    /// Only the profiles' names
+    /// Print the profile names, one per line
     #[arg(long)]
     profiles: bool,
-    /// Only the variables used for interpolation
+    /// Print the environment used for interpolation
     #[arg(long)]
     environment: bool,
-    /// Only the variables that the files name, with their defaults
+    /// Print the variables used in the Compose files and their default values
     #[arg(long)]
     variables: bool,
-    /// What becomes of each attribute: carried, or refused with the reason
+    /// Report whether each attribute is supported, with the reason if it is not
     #[arg(long)]
     report: bool,
-    /// The hash of a service's configuration; * for all
+    /// Print the configuration hash of a service, or * for all services
     #[arg(long, value_name = "SERVICE")]
     hash: Option<String>,
-    /// Leave variables as they are written
+    /// Don't interpolate environment variables
     #[arg(long)]
     no_interpolate: bool,
-    /// Leave out defaults, names and implied dependencies
+    /// Don't add defaults, generated names and implied dependencies
     #[arg(long)]
     no_normalize: bool,
-    /// Leave relative paths as they are
+    /// Don't resolve file paths
     #[arg(long)]
     no_path_resolution: bool,
-    /// Do not read env files of services
+    /// Don't resolve service env files
     #[arg(long)]
     no_env_resolution: bool,
-    /// Do not check that what services refer to exists
+    /// Don't check that the resources referenced by services exist
     #[arg(long)]
     no_consistency: bool,
-    /// Name images by digest
+    /// Pin image tags to digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// Print an override file that names images by digest
+    /// Print an override file that pins images to digests
     #[arg(long)]
     lock_image_digests: bool,
-    /// Write to a file
+    /// Save to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<std::path::PathBuf>,
-    /// Services; none means all
+    /// Services to include (default: all)
     only: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ impl ConfigArgs {
         }
     }
 
-    /// The flag, if any, whose answer depends on the values of variables.
+    /// Returns the first given flag whose output depends on variable values.
     fn of_values(&self) -> Option<&'static str> {
         let flags = [
             ("--volumes", self.volumes),
@@ -113,7 +113,7 @@ impl ConfigArgs {
     }
 }
 
-/// Checks the project and prints it.
+/// Validates the project and prints its configuration.
 pub async fn config(host: &Host, project: &ProjectArgs, args: ConfigArgs) -> Result<()> {
     if args.format.as_deref() == Some("table") && !args.variables {
         let reason = "only --variables prints a table".into();
@@ -144,7 +144,7 @@ pub async fn config(host: &Host, project: &ProjectArgs, args: ConfigArgs) -> Res
     }
 }
 
-/// Files of a stack as they are after everything in them was worked out, variables too unless they are to be left.
+/// Returns the canonical YAML of a stack's Compose files, with variables interpolated unless `no_interpolate` is set.
 pub fn canonical(files: Vec<std::path::PathBuf>, no_interpolate: bool) -> Result<String> {
     let project = ProjectArgs::of_files(files);
     match no_interpolate {
@@ -159,7 +159,7 @@ fn lines<T: Into<String>>(names: impl IntoIterator<Item = T>) -> String {
 
 fn interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     Ok(if args.services {
-        // As Compose: each after those it depends on.
+        // As in Compose, each service is listed after its dependencies.
         lines(compose_spec::dependency_order(project).unwrap_or_else(|_| project.service_names()))
     } else if args.volumes {
         lines(project.volume_names())
@@ -207,7 +207,7 @@ fn uninterpolated(model: &Model, args: &ConfigArgs) -> Result<String> {
         }
         return Ok(table.render());
     }
-    // As Compose, whose YAML has them in lower case.
+    // Compose uses lower-case keys in YAML output.
     let case = |key: &str| if args.json() { key.to_owned() } else { key.to_lowercase() };
     let object = |v: &compose_spec::Variable| {
         let mut object = serde_json::Map::new();

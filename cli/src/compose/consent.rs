@@ -1,8 +1,9 @@
-//! Asks before a project with remote Compose files (`oci://`, git) gets the user's variables, files or host privileges.
+//! Asks for confirmation before a project with remote Compose files (`oci://`, git) gets access to the user's
+//! variables, files or host privileges.
 //!
-//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. As there, a project that wants nothing
-//! runs without a question. Orca also covers privileges and `include` or `extends` in a local file, and never prints
-//! the value of a variable.
+//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. As in Compose, a project that needs
+//! none of these runs without a prompt. Orca also covers privileges and `include` or `extends` in a local file, and
+//! never prints the value of a variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,12 +18,13 @@ use crate::error::{Error, Result};
 use crate::output::table::Table;
 use crate::{surface, terminal};
 
-/// Skips the question in every command. It is read from the process only: a remote `.env` must not be able to set it.
+/// The environment variable that skips the prompt in every command. It is read only from the process environment, so
+/// that a remote `.env` cannot set it.
 const TRUST: &str = "ORCA_TRUST_REMOTE_COMPOSE";
 
-/// Whether `--yes` was given. A command loads its project several times and in several places.
+/// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
 static YES: AtomicBool = AtomicBool::new(false);
-/// Whether a remote file refers to another one. Those are fetched with the user's credentials.
+/// Whether a remote file refers to another remote file, which is fetched with the user's credentials.
 static NESTED: AtomicBool = AtomicBool::new(false);
 
 /// Adds `--yes` to the arguments of a command.
@@ -43,24 +45,24 @@ impl<A: Args> WithYes<A> {
     }
 }
 
-/// Sets whether this process skips the question.
+/// Sets whether this process skips the confirmation prompt.
 pub fn assume_yes(yes: bool) {
     YES.store(yes, Ordering::Relaxed);
 }
 
-/// What the loader has read for a project.
+/// The variables and files that the loader read for a project.
 #[derive(Debug)]
 pub struct Inputs {
-    /// Names of the variables that the files refer to.
+    /// The names of the variables that the Compose files refer to.
     pub variables: BTreeSet<String>,
-    /// Files that the Compose files name.
+    /// The files that the Compose files refer to.
     pub files: BTreeSet<PathBuf>,
 }
 
-/// Shows what a project with remote files wants, and asks whether to continue.
+/// Prints the variables, files and privileges that a project with remote files needs, and asks whether to continue.
 ///
 /// # Errors
-/// Returns [`Error::Declined`] if the user says no, or if there is no terminal and no `--yes`.
+/// Returns [`Error::Declined`] if the user declines, or if there is no terminal and no `--yes`.
 pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     let sources = remote::fetched();
     if sources.is_empty() {
@@ -75,10 +77,11 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     ask(&summary, &format!("pass --yes or set {TRUST}=1")).map_err(Error::Declined)
 }
 
-/// Asks before a remote file has `path` fetched with the values of `variables` in it, which sends them to a server.
+/// Asks for confirmation before fetching `path` for a remote file, if `path` contains `variables`. Fetching would send
+/// their values to a server.
 ///
 /// # Errors
-/// Returns why the file must not be fetched.
+/// Returns the reason if the file must not be fetched.
 pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
     if !remote::is_reference(path) || !remote::is_cached(from) {
         return Ok(());
@@ -93,7 +96,7 @@ pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) 
     ask(&summary, &format!("set {TRUST}=1, or pass --yes if the command has it"))
 }
 
-/// Asks once for each distinct summary. `skip` says how to run without the question.
+/// Prompts once for each distinct summary. `skip` is the hint that explains how to skip the prompt.
 fn ask(summary: &str, skip: &str) -> Result<(), String> {
     static ANSWERS: Mutex<BTreeMap<String, Result<(), String>>> = Mutex::new(BTreeMap::new());
     if YES.load(Ordering::Relaxed) || std::env::var(TRUST).is_ok_and(|text| surface::go_bool(&text) == Ok(true)) {
@@ -145,7 +148,7 @@ fn privileges(project: &Project, inputs: &Inputs) -> String {
             Some(path) => local(path).map(|path| format!("{prefix}: {path}")),
         });
     }
-    // A repository's own `.env` can be a symlink to a file of the user.
+    // A repository's `.env` can be a symlink to one of the user's files.
     let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
     let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
     lines.extend(files.filter_map(|path| local(path)).map(|path| format!("reads the file {path}")));
@@ -156,7 +159,7 @@ fn privileges(project: &Project, inputs: &Inputs) -> String {
     format!("\nIt wants these privileges and local files:\n{lines}")
 }
 
-/// Returns where `path` leads after symlinks, or `None` if that is inside what was fetched.
+/// Returns `path` with symlinks resolved, or `None` if the result is inside the fetched content.
 fn local(path: &Path) -> Option<String> {
     match path.canonicalize() {
         Ok(real) => (!remote::is_fetched(&real)).then(|| real.to_string_lossy().into_owned()),
@@ -164,7 +167,7 @@ fn local(path: &Path) -> Option<String> {
     }
 }
 
-/// Escapes text from a remote file for the terminal, and hides the credentials of a URL in it.
+/// Escapes text from a remote file for the terminal, and redacts any URL credentials in it.
 fn shown(text: &str) -> String {
     let redacted = text.split_once("://").and_then(|(scheme, rest)| {
         let authority = rest.split(['/', '?', '#']).next()?;

@@ -1,34 +1,35 @@
-//! Whether an application has come to what was asked for. Pure: a view in, a verdict out.
+//! Decides whether an application has reached the requested state, given a snapshot of the project. Pure.
 
 use model::{ContainerPhase, Health, Service, Task, TaskState};
 
 use super::view::View;
 
-/// What to wait for.
+/// The container state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// Every container is made and could start (`create`).
+    /// Every container is created and ready to start (`create`).
     Created,
     /// Every container has been started.
     Started,
-    /// Every container runs, and is healthy where it has a check (`--wait`).
+    /// Every container is running, and healthy if it has a health check (`--wait`).
     Serving,
-    /// Every container has ended with code 0.
+    /// Every container has exited with code 0.
     Completed,
 }
 
-/// What a view says of a goal.
+/// The result of evaluating a wait condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Not yet.
+    /// The condition is not met yet.
     Pending,
-    /// Reached.
+    /// The condition is met.
     Reached,
-    /// It will not be reached, and why.
+    /// The condition cannot be met, for the given reason.
     Failed(String),
 }
 
-/// Judges the services of these keys. `since` is the version that the request made: older views say nothing.
+/// Evaluates a wait condition for the services in `keys`. `since` is the state version that the request produced, and
+/// older snapshots are always pending.
 pub fn judge(view: &View, keys: &[String], goal: Goal, since: u64) -> Verdict {
     if view.version < since {
         return Verdict::Pending;
@@ -78,7 +79,7 @@ fn judge_task(view: &View, task: &Task, goal: Goal) -> Verdict {
             let reason = status.error.as_deref().unwrap_or("the node refused it");
             Verdict::Failed(format!("{}: {reason}", task.name))
         }
-        // It could not be started, or a hook after its start has failed.
+        // The container failed to start, or a post-start hook failed.
         (TaskState::Failed, _) if status.error.is_some() => {
             let reason = status.error.as_deref().unwrap_or_default();
             Verdict::Failed(format!("{}: {reason}", task.name))
@@ -202,7 +203,7 @@ mod tests {
     fn an_old_spec_is_not_enough() {
         let old = || Task { spec_version: 1, ..task(TaskState::Running, Health::None, None) };
         assert_eq!(verdict(old(), Goal::Started), Verdict::Pending);
-        // Whoever stops what is being replaced would miss what comes after it.
+        // Stopping a task that is being replaced would miss its replacement.
         let new = || task(TaskState::Ready, Health::None, None);
         let ends = Task { desired: TaskState::Remove, ..new() };
         for (task, is_whole) in [(new(), true), (old(), false), (ends, false)] {

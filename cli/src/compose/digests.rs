@@ -1,4 +1,4 @@
-//! Images by digest: `config --resolve-image-digests` and `--lock-image-digests`.
+//! Pins images to digests for `config --resolve-image-digests` and `--lock-image-digests`.
 
 use compose_spec::Project;
 use compose_spec::node::{Node, Value};
@@ -9,7 +9,7 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::registry;
 
-/// Gives every image that the services name, and every image volume, the digest that its registry has for it now. Nothing is pulled.
+/// Pins every service image and image volume to its current digest in the registry. Does not pull any image.
 pub async fn resolve(host: &Host, project: &mut Project) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let names: Vec<String> = project.services.keys().cloned().collect();
@@ -25,7 +25,7 @@ pub async fn resolve(host: &Host, project: &mut Project) -> Result<()> {
         }
         for mount in node.get_mut("volumes").and_then(Node::as_list_mut).into_iter().flatten() {
             let of_image = mount.get("type").and_then(Node::as_str) == Some("image");
-            // The source of an image volume may be a service, whose image it means.
+            // The source of an image volume can be a service name, which stands for that service's image.
             let is_service = |source: &Node| source.as_str().is_some_and(|name| names.iter().any(|own| own == name));
             if let Some(source) = mount.get_mut("source").filter(|source| of_image && !is_service(source)) {
                 pin_image(&mut client, source).await.map_err(of_service)?;
@@ -35,7 +35,8 @@ pub async fn resolve(host: &Host, project: &mut Project) -> Result<()> {
     Ok(())
 }
 
-/// As Docker Compose: the whole name with its tag and digest; one that has a digest already loses its tag.
+/// Rewrites an image name to its full form with tag and digest. As in Docker Compose, a name that already has a digest
+/// loses its tag.
 async fn pin_image(client: &mut Client, node: &mut Node) -> Result<()> {
     let Some(name) = node.as_str().map(str::to_owned) else { return Ok(()) };
     let reference: Reference = name.parse().map_err(|error| Error::Registry(format!("{name}: {error}")))?;
@@ -49,7 +50,7 @@ async fn pin_image(client: &mut Client, node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// An override file that has nothing but images by digest, image volumes among them.
+/// Returns an override file that contains only the pinned images and image volumes.
 pub fn lock(project: &Project) -> serde_json::Value {
     let of_image = |mount: &&Node| mount.get("type").and_then(Node::as_str) == Some("image");
     let locked = |node: &Node| {
@@ -67,7 +68,8 @@ pub fn lock(project: &Project) -> serde_json::Value {
     json!({ "services": serde_json::Map::from_iter(services) })
 }
 
-/// Warns of what a lock cannot hold: lists of steps are joined when files are merged, so that one in it would run twice.
+/// Warns that `pre_start` images cannot be locked. Merging files concatenates the step lists, so a step in the override
+/// file would run twice.
 pub fn warn_of_steps(project: &Project) {
     let has_image = |node: &Node| {
         let steps = node.get("pre_start").and_then(Node::as_list).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `orca compose down`: ends the application, dependents first, and removes what it made.
+//! `orca compose down`: stops the application, dependents first, and removes its resources.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,43 +23,43 @@ use crate::output::progress::{self, Progress};
 /// Arguments of `orca down`.
 #[derive(Debug, Default, Args)]
 pub struct DownArgs {
-    /// Remove its volumes too, those without a name as well: what is in them is lost
+    /// Also remove named and anonymous volumes (their data is lost)
     #[arg(short, long, alias = "volume")]
     volumes: bool,
-    /// Also end services that the file no longer has, and containers of `compose run`
+    /// Also remove services not defined in the Compose file, and containers created by `compose run`
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Remove images: local, those that have no name in the file; all, every one that a service uses
+    /// Remove images used by services: "local" for images without a custom name, or "all"
     #[arg(long, value_name = "WHICH", value_enum, hide_possible_values = true)]
     rmi: Option<Images>,
-    /// Seconds between the stop signal and SIGKILL
+    /// Seconds to wait after the stop signal before sending SIGKILL
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Services; none means all
+    /// Services to remove (default: all)
     services: Vec<String>,
 }
 
 impl DownArgs {
-    /// For all that there is of a project, orphans too.
+    /// Returns arguments that remove the entire project, including orphans.
     pub fn whole() -> Self {
         Self { remove_orphans: true, ..Self::default() }
     }
 }
 
-/// Which images go with an application.
+/// The images that `--rmi` removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Images {
-    /// Those that were built for it and have no name in its file.
+    /// Only images that were built for the project and have no custom name
     Local,
-    /// All that its services use.
+    /// All images used by the services
     All,
 }
 
-/// Brings the application down.
+/// Stops and removes the application.
 pub async fn down(host: &Host, project: &ProjectArgs, args: DownArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
-    // With -p there need not be a file.
+    // With `-p`, there may be no Compose file.
     if let Ok(loaded) = project.load_all_profiles() {
         namesake::check(&mut client, &loaded).await?;
     }
@@ -102,7 +102,7 @@ pub async fn down(host: &Host, project: &ProjectArgs, args: DownArgs) -> Result<
     remove_images(&mut client, images).await
 }
 
-/// Tells what [`down`] would do.
+/// Prints what [`down`] would do.
 async fn foresee(
     client: &mut Client,
     project: &str,
@@ -136,7 +136,8 @@ async fn one_offs(client: &mut Client, project: &str, keys: &[String]) -> Result
     Ok(containers)
 }
 
-/// Containers of `compose run` go first: they may use what the services have.
+/// Removes the containers created by `compose run`. They are removed first because they may use the services'
+/// resources.
 async fn remove_one_offs(client: &mut Client, project: &str, keys: &[String], args: &DownArgs) -> Result<()> {
     for container in one_offs(client, project, keys).await? {
         let timeout = args.timeout.map(|seconds| seconds.saturating_mul(1_000_000_000));
@@ -145,7 +146,7 @@ async fn remove_one_offs(client: &mut Client, project: &str, keys: &[String], ar
         for done in
             [client.node.stop_container(stop).await.map(drop), client.node.remove_container(remove).await.map(drop)]
         {
-            // With --rm it may go by itself.
+            // A container started with `--rm` may already have been removed.
             match done {
                 Err(status) if status.code() != tonic::Code::NotFound => return Err(status.into()),
                 _ => {}
@@ -160,7 +161,7 @@ fn is_of(container: &Container, keys: &[String]) -> bool {
     keys.iter().any(|key| key == ps::service(container))
 }
 
-/// The anonymous volumes of these services' containers, to be asked for while the containers are there.
+/// Returns the anonymous volumes of these services' containers. Call this before removing the containers.
 pub async fn anonymous_volumes(client: &mut Client, project: &str, keys: &[String]) -> Result<Vec<String>> {
     let containers = ps::containers(client, project, &[], true).await?;
     let ids: BTreeSet<&str> = containers
@@ -174,7 +175,7 @@ pub async fn anonymous_volumes(client: &mut Client, project: &str, keys: &[Strin
     Ok(theirs.map(|volume| volume.name).collect())
 }
 
-/// Removes what containers that are gone have left. What others have taken over stays, as with `rm -v`.
+/// Removes the anonymous volumes of deleted containers. As with `rm -v`, volumes that other containers use are kept.
 pub async fn remove_anonymous(client: &mut Client, volumes: Vec<String>) -> Result<()> {
     for volume in volumes {
         match client.node.remove_volume(RemoveVolumeRequest { volume, force: true }).await {
@@ -185,7 +186,8 @@ pub async fn remove_anonymous(client: &mut Client, volumes: Vec<String>) -> Resu
     Ok(())
 }
 
-/// The images to remove, as the file names them, also of services that are down already; without a file, as their containers do.
+/// Returns the images to remove. Names come from the Compose file, which also covers services that are already down, or
+/// from the containers if there is no file.
 async fn images(
     client: &mut Client,
     project: &ProjectArgs,
@@ -198,7 +200,7 @@ async fn images(
     if project.has_file()? {
         let mut meant = [keys, named].concat();
         if named.is_empty() {
-            // Those of other profiles only if they are ended now.
+            // Services of inactive profiles are included only if this command removes them.
             let active =
                 project.read(Reading { no_consistency: true, inspect_only: true, ..Reading::default() })?.project;
             meant.extend(active.services().map(|service| service.name.to_owned()));
@@ -241,7 +243,8 @@ async fn remove_images(client: &mut Client, images: BTreeSet<String>) -> Result<
     Ok(())
 }
 
-/// The keys to remove: those named, else those of the file, else (without a file, or with --remove-orphans) all there are.
+/// Returns the keys of the services to remove: the named services, or else those in the Compose file. Without a file,
+/// or with `--remove-orphans`, the default is all deployed services.
 async fn services(
     client: &mut Client,
     project: &ProjectArgs,
@@ -251,12 +254,12 @@ async fn services(
 ) -> Result<Vec<String>> {
     let request = api::control::ListServicesRequest { stack: Some(name.to_owned()) };
     let reply = client.control.list_services(request).await?.into_inner();
-    // Steps go with their services.
+    // `pre_start` steps are removed with the service that owns them.
     let running: BTreeSet<String> =
         reply.services.into_iter().filter_map(|service| making::owner(service.spec?)).collect();
     let running: Vec<String> = running.into_iter().collect();
     if !named.is_empty() {
-        // One that is gone already is as it is to be.
+        // A service that is already removed is not an error.
         let (there, gone): (Vec<&String>, Vec<&String>) = named.iter().partition(|key| running.contains(key));
         project.demand(gone.into_iter())?;
         return Ok(there.into_iter().cloned().collect());
@@ -294,10 +297,11 @@ pub async fn wait(client: &mut Client, stack: &str, keys: &[String], since: u64)
     }
 }
 
-/// How long a container that has ended may take to go: its files may be many.
+/// How long to wait for a stopped container to be removed. Deleting its files can be slow.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A task is gone when its process is; its container's files and volumes are free a moment later.
+/// Waits until the containers of these services are removed. A task disappears when its process exits, but the
+/// container's files and volumes are released slightly later.
 pub async fn wait_for_containers(client: &mut Client, project: &str, keys: &[String]) -> Result<()> {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {

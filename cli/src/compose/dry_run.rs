@@ -1,5 +1,7 @@
-//! `--dry-run`: what a verb would do, told instead of done. The managers say what becomes of services; the rest is known here. That
-//! nothing is changed does not hang on this: a connection of a dry run refuses every call that changes something.
+//! `--dry-run`: prints what a command would do. The managers plan the changes to services, and the client determines
+//! the rest.
+//!
+//! This module is not what prevents changes: a dry-run connection rejects every mutating call.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +15,7 @@ use crate::error::Result;
 use crate::output::table::printable;
 use crate::plan::ignored;
 
-/// Something that would happen.
+/// An action that a command would perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     kind: &'static str,
@@ -22,17 +24,17 @@ pub struct Step {
 }
 
 impl Step {
-    /// A step in Compose's words: `Container`, its name, `Started`.
+    /// Creates a step in Compose's wording, such as kind `Container` and action `Started`.
     pub fn new(kind: &'static str, name: impl Into<String>, action: &'static str) -> Self {
         Self { kind, name: name.into(), action }
     }
 
-    /// `Image busybox Pulled`.
+    /// Formats the step without the dry-run prefix, such as `Image busybox Pulled`.
     pub fn words(&self) -> String {
         format!("{} {} {}", self.kind, self.name, self.action)
     }
 
-    /// Whether a container is ended by it.
+    /// Returns whether the step stops a container.
     pub fn is_stop(&self) -> bool {
         self.action == "Stopped"
     }
@@ -68,12 +70,12 @@ impl fmt::Display for Step {
     }
 }
 
-/// Tells steps, one a line.
+/// Prints steps to standard error, one per line.
 pub fn tell(steps: impl IntoIterator<Item = Step>) {
     steps.into_iter().for_each(|step| eprintln!("{step}"));
 }
 
-/// What the managers say a change would lead to.
+/// Requests from the managers the steps that a change would cause.
 pub async fn plan(client: &mut Client, change: Change) -> Result<Vec<Step>> {
     if let Change::ApplyStack(request) = &change {
         ignored::warn_of_stack(client, request).await?;
@@ -82,7 +84,8 @@ pub async fn plan(client: &mut Client, change: Change) -> Result<Vec<Step>> {
     Ok(reply.steps.into_iter().map(Step::from).collect())
 }
 
-/// The volumes that a stack names and that are not there: its containers' node makes them.
+/// Returns a step for each named volume of the stack that does not exist yet. The node that runs the containers would
+/// create it.
 pub async fn new_volumes(client: &mut Client, stack: &Stack) -> Result<Vec<Step>> {
     let mounts = stack.services.iter().flat_map(|service| &service.container.mounts);
     let named = mounts.filter_map(|mount| match &mount.source {

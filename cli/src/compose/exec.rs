@@ -13,31 +13,31 @@ use crate::terminal;
 /// Arguments of `orca compose exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// Run in the background
+    /// Run the command in the background
     #[arg(short, long)]
     detach: bool,
-    /// Which container of the service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// No terminal
+    /// Disable pseudo-TTY allocation
     #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
     no_tty: bool,
-    /// Pass standard input on; so by default
+    /// Keep standard input open (enabled by default)
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: bool,
-    /// Allocate a terminal; so by default on a terminal
+    /// Allocate a pseudo-TTY (enabled by default when run from a terminal)
     #[arg(short, long)]
     tty: bool,
     #[command(flatten)]
     process: ProcessArgs,
-    /// Service
+    /// Service name
     service: String,
-    /// Program and its arguments
+    /// Command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// Runs a program in a container of a service.
+/// Runs a command in a service's container.
 pub async fn exec(host: &Host, project: &ProjectArgs, args: ExecArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container = ps::of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);

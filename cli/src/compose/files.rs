@@ -1,4 +1,4 @@
-//! `orca compose cp|export|commit`: the files of a service's containers.
+//! `orca compose cp`, `export` and `commit`, which operate on the files of a service's containers.
 
 use std::path::PathBuf;
 
@@ -18,28 +18,28 @@ use crate::error::{Error, Result};
 pub struct CopyArgs {
     #[command(flatten)]
     options: CopyOptions,
-    /// Also to containers of `compose run`
+    /// Include containers created by `compose run`
     #[arg(long)]
     all: bool,
-    /// Only this container of the service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// SERVICE:PATH, a path here, or - for a tar on standard input
+    /// SERVICE:PATH, a local path, or - to read a tar archive from standard input
     source: String,
-    /// SERVICE:PATH, a path here, or - for a tar on standard output
+    /// SERVICE:PATH, a local path, or - to write a tar archive to standard output
     target: String,
 }
 
 /// Arguments of `orca compose export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Which container of the service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
     /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Service
+    /// Service name
     service: String,
 }
 
@@ -48,16 +48,16 @@ pub struct ExportArgs {
 pub struct CommitArgs {
     #[command(flatten)]
     options: CommitOptions,
-    /// Which container of the service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// Service
+    /// Service name
     service: String,
-    /// Name of the image
+    /// Name of the new image
     reference: Option<String>,
 }
 
-/// Copies between this machine and a service: to all of its containers, from one.
+/// Copies local files to all of a service's containers, or copies files from one container to the local filesystem.
 pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<()> {
     let CopyArgs { options, all, index, source, target } = args;
     let mut client = Client::connect(host).await?;
@@ -72,7 +72,7 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
         }
         (None, Some((service, path))) => {
             let mut found = of_service(&mut client, project, service, index, true).await?;
-            // Those of `compose run` come last.
+            // One-off containers from `compose run` are sorted last.
             let own = found.iter().filter(|container| !is_one_off(container)).count();
             found.truncate(if all || own == 0 { found.len() } else { own });
             if source == "-" && found.len() > 1 {
@@ -101,7 +101,7 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
     }
 }
 
-/// Writes the files of a service's container as a tar.
+/// Exports the filesystem of a service's container as a tar archive.
 pub async fn export(host: &Host, project: &ProjectArgs, args: ExportArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container = of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
@@ -112,7 +112,7 @@ pub async fn export(host: &Host, project: &ProjectArgs, args: ExportArgs) -> Res
     export_to(&mut client, container.id, args.output.as_deref()).await
 }
 
-/// Makes an image of a service's container.
+/// Creates an image from a service's container.
 pub async fn commit(host: &Host, project: &ProjectArgs, args: CommitArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container = of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);

@@ -1,4 +1,4 @@
-//! `orca up` in the foreground: shows the output of every container, and stops the application on Ctrl-C.
+//! Attached mode of `orca up`: prints the logs of every container, and stops the application on Ctrl-C.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,42 +15,42 @@ use crate::client::Client;
 use crate::container::output::{Outputs, Runs, Told};
 use crate::error::{Error, Result};
 
-/// How to stay.
+/// Options for attached mode.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// When to stop everything.
+    /// The condition under which one container's exit stops the whole application.
     pub abort: Option<Abort>,
-    /// Whose exit code is the command's.
+    /// The service whose exit code the command returns.
     pub exit_code_from: Option<String>,
-    /// Names before the lines.
+    /// Whether to prefix each line with the container name.
     pub prefix: bool,
-    /// Colours.
+    /// Whether to colorize the output.
     pub colour: bool,
-    /// Times before the lines.
+    /// Whether to prefix each line with a timestamp.
     pub timestamps: bool,
-    /// Grace instead of the specs'.
+    /// The stop timeout, overriding the services' grace periods.
     pub timeout: Option<Duration>,
-    /// Only output since then.
+    /// The time from which logs are shown.
     pub started_at: Timestamp,
-    /// Services whose output is shown.
+    /// The services whose logs are shown.
     pub shown: BTreeSet<String>,
-    /// Services with whose end the command ends; the others run on.
+    /// The services that the command waits for. It exits when they have exited, and other services keep running.
     pub awaited: BTreeSet<String>,
-    /// Services that the user has named, which Ctrl-C stops; none means all.
+    /// The services named on the command line, which Ctrl-C stops. Empty means all.
     pub named: Vec<String>,
 }
 
-/// What of one container ends the whole application.
+/// The kind of container exit that stops the whole application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Abort {
-    /// Its end.
+    /// Any exit (`--abort-on-container-exit`).
     OnExit,
-    /// Its end with another code than 0.
+    /// An exit with a non-zero code (`--abort-on-container-failure`).
     OnFailure,
 }
 
 impl Options {
-    /// Whether the application ends as a container of this service has ended with this code.
+    /// Returns whether the application must stop because a container of `service` exited with `code`.
     fn aborts(&self, view: &View, service: &Service, code: i32) -> bool {
         match self.abort.filter(|_| self.awaited.contains(service.spec.owner())) {
             Some(Abort::OnExit) => code != 0 || !view.is_awaited(service),
@@ -60,39 +60,39 @@ impl Options {
     }
 }
 
-/// Exit code of a command that Ctrl-C ended: 128 + SIGINT.
+/// The exit code after Ctrl-C: 128 + SIGINT.
 pub const INTERRUPTED: u8 = 130;
 
-/// How long output may still be on its way when everything has ended.
+/// How long to wait for more log output after all containers have exited.
 const LAST_WORDS: Duration = Duration::from_millis(200);
-/// The same for a container whose run is known not to have been read to its end.
+/// How long to wait for more log output from an exited container that is known to have unread logs.
 const UNREAD: Duration = Duration::from_secs(5);
 
-/// What is known of a container's present run.
+/// The state of a container's current run.
 #[derive(Debug, Clone, Copy, Default)]
 struct Run {
     started_at: Timestamp,
     ended: bool,
 }
 
-/// The end of a run, which is told after its last line.
+/// A container exit that is reported after the container's last log line.
 struct Exit {
     container: ContainerId,
     label: String,
     code: i32,
 }
 
-/// The application in the foreground.
+/// An application that `orca up` is attached to.
 pub struct Foreground {
     client: Client,
     project: String,
     keys: Vec<String>,
-    /// Those of them that Ctrl-C stops.
+    /// The subset of `keys` that Ctrl-C stops.
     own: Vec<String>,
     options: Options,
     printer: Printer,
     outputs: Outputs,
-    /// The name of each container that is read, without the project's.
+    /// The name of each container whose logs are read, without the project prefix.
     labels: Vec<String>,
     interrupts: Signal,
     terminations: Signal,
@@ -101,17 +101,17 @@ pub struct Foreground {
     view: View,
 }
 
-/// Why the foreground ends.
+/// The reason why attached mode ends.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
-    /// Every container that is awaited has ended.
+    /// Every awaited container has exited.
     AllEnded,
-    /// One has, and that is to end the others.
+    /// One container has exited, and the others must be stopped.
     OneEnded { code: i32 },
 }
 
 impl Foreground {
-    /// From now on Ctrl-C stops the application.
+    /// Installs the signal handlers. From then on, Ctrl-C stops the application.
     pub fn begin(client: &Client, stack: &Stack, options: Options) -> Result<Self> {
         let error = |source| Error::Terminal { action: "watch for Ctrl-C", source };
         let named = &options.named;
@@ -133,7 +133,7 @@ impl Foreground {
         })
     }
 
-    /// Waits until all containers have been made, unless the user has had enough before.
+    /// Waits until all containers are created. Stops the application on SIGINT or SIGTERM.
     pub async fn prepare(&mut self, made: impl Future<Output = Result<()>>) -> Result<()> {
         tokio::select! {
             made = made => made,
@@ -142,7 +142,8 @@ impl Foreground {
         }
     }
 
-    /// Shows what containers write until all have started, unless the user has had enough before: some wait for what others do.
+    /// Prints logs until all containers have started, which can take a while if some wait for dependencies. Stops the
+    /// application on SIGINT or SIGTERM.
     pub async fn start(&mut self, started: impl Future<Output = Result<()>>) -> Result<()> {
         let mut watch = Watch::beside_output(&mut self.client, &self.project).await.map_err(up::goes_on)?;
         let mut started = std::pin::pin!(started);
@@ -157,7 +158,7 @@ impl Foreground {
         }
     }
 
-    /// Stays until every container that is awaited has ended, or the user has had enough.
+    /// Prints logs until every awaited container has exited. Stops the application on SIGINT or SIGTERM.
     pub async fn stay(mut self) -> Result<()> {
         let mut watch = Watch::beside_output(&mut self.client, &self.project).await.map_err(up::goes_on)?;
         loop {
@@ -174,26 +175,26 @@ impl Foreground {
         }
     }
 
-    /// The services of a view, and their containers' tasks.
+    /// Returns the attached services in `view` and their current tasks.
     fn parts<'a>(&self, view: &'a View) -> (Vec<&'a Service>, Vec<&'a Task>) {
         let services: Vec<&Service> = self.keys.iter().filter_map(|key| view.service(key)).collect();
         let tasks = services.iter().flat_map(|service| view.current_tasks(service)).collect();
         (services, tasks)
     }
 
-    /// Begins to read what has begun to run.
+    /// Starts reading the logs of newly started containers.
     fn follow(&mut self, view: &View) {
         let (services, tasks) = self.parts(view);
         let shown = ids(&services, &self.options.shown);
         let containers = tasks.iter().filter_map(|task| task.status.container.as_ref());
         let runs = containers.filter(|container| container.started_at.is_set());
-        // Those of before stay: a container is no task's for a moment while the next one takes it over.
+        // Keep previously seen runs: a container briefly has no task while a new task adopts it.
         let known = self.runs.iter().map(|(id, run)| (*id, run.started_at));
         let runs = known.chain(runs.map(|container| (container.id, container.started_at)));
         let mut expected = Runs::new();
         expected.extend(runs.map(|(id, started_at)| (id.to_string(), started_at)));
         self.outputs.expect(expected, true);
-        // All names first: the longest one says where the lines of all begin.
+        // Register all names first, because the longest name determines the prefix width.
         for task in tasks.iter().filter(|task| shown.contains(&task.service)) {
             self.printer.add(label(&task.name, &self.project).to_owned());
         }
@@ -211,7 +212,7 @@ impl Foreground {
         }
     }
 
-    /// Takes a new view in: follows new runs, tells of ended ones.
+    /// Processes a new snapshot: follows new runs and reports exits. Returns the reason to end attached mode, if any.
     fn update(&mut self, view: View) -> Option<End> {
         self.follow(&view);
         let mut end = None;
@@ -238,7 +239,8 @@ impl Foreground {
         let over = |task: &&Task| task.status.state.is_terminal() || task.intent.stopped;
         let awaited = ids(&services, &self.options.awaited);
         let mut own = tasks.iter().filter(|task| awaited.contains(&task.service));
-        // Between a container and the one that replaces it there is none; of what was removed there will be none.
+        // Do not exit in the gap between a container and its replacement. Removed services get no replacement, so they
+        // are not waited for.
         if end.is_none() && view.is_whole(&self.keys) && own.all(over) {
             end = Some(End::AllEnded);
         }
@@ -247,7 +249,7 @@ impl Foreground {
         end
     }
 
-    /// Tells of runs that have ended and have been read, or of `all`.
+    /// Prints the exits of containers whose logs have been fully read, or every pending exit if `all` is set.
     fn tell_exits(&mut self, all: bool) {
         let is_due = |exit: &mut Exit| {
             let runs_again = self.runs.get(&exit.container).is_some_and(|run| !run.ended);
@@ -260,7 +262,7 @@ impl Foreground {
 
     fn show(&mut self, told: Told) {
         match told {
-            // The application runs on, whether somebody reads this or not.
+            // Ignore write errors: the application keeps running even if the output is closed.
             Told::Lines(lines) => {
                 for lines in lines.chunk_by(|(_, one), (_, next)| one.stderr == next.stderr) {
                     let stderr = lines.iter().any(|(_, line)| line.stderr);
@@ -278,7 +280,8 @@ impl Foreground {
         self.tell_exits(false);
     }
 
-    /// Shows what is still on its way once everything has ended: who writes without a pause would never let go.
+    /// Prints the remaining logs. Call this only after the containers have stopped, because a container that logs
+    /// continuously would keep it from returning.
     async fn drain(&mut self) {
         while self.outputs.is_active() {
             let patience = if self.exits.is_empty() { LAST_WORDS } else { UNREAD };
@@ -311,7 +314,7 @@ impl Foreground {
         self.result(code)
     }
 
-    /// The exit code: that of the service asked for, else the one given.
+    /// Returns the command's result: the exit code of the `--exit-code-from` service, or else `code`.
     fn result(&self, code: i32) -> Result<()> {
         let code = match &self.options.exit_code_from {
             None => code,
@@ -324,14 +327,14 @@ impl Foreground {
         if code == 0 { Ok(()) } else { Err(Error::Exit(u8::try_from(code).unwrap_or(255))) }
     }
 
-    /// Stops gracefully, goes on showing output meanwhile, and kills on a second Ctrl-C. As in Compose, what the named services depend on
-    /// runs on.
+    /// Stops the services gracefully while still printing logs, and kills them on a second Ctrl-C. As in Compose,
+    /// dependencies of the named services keep running.
     async fn stop_or_kill(&mut self) -> Result<()> {
         eprintln!("Gracefully stopping... (press Ctrl+C again to force)");
         let (project, keys, timeout) = (self.project.clone(), self.own.clone(), self.options.timeout);
         let mut client = self.client.clone();
         let mut stop = std::pin::pin!(async {
-            // What is just being replaced would run after all.
+            // Wait for pending replacements, which would otherwise start after the stop.
             let mut watch = Watch::beside_output(&mut client, &project).await.map_err(up::goes_on)?;
             while !watch.next().await?.is_whole(&keys) {}
             lifecycle::stop_in_order(&mut client, &project, &keys, timeout).await
@@ -345,7 +348,7 @@ impl Foreground {
                 }
                 told = self.outputs.next() => self.show(told),
                 _ = self.interrupts.recv() => {
-                    // What still stops then is the managers' alone.
+                    // On a third Ctrl-C, exit and leave the remaining shutdown to the managers.
                     if std::mem::replace(&mut killed, true) {
                         break;
                     }
@@ -361,7 +364,7 @@ impl Foreground {
     }
 }
 
-/// Those of these services that are chosen, their steps with them.
+/// Returns the IDs of the selected services and of their `pre_start` steps.
 fn ids(services: &[&Service], chosen: &BTreeSet<String>) -> BTreeSet<ServiceId> {
     services.iter().filter(|service| chosen.contains(service.spec.owner())).map(|service| service.id).collect()
 }

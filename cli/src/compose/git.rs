@@ -1,7 +1,8 @@
-//! Compose files from git repositories: `-f https://HOST/REPOSITORY.git[#REF[:DIRECTORY]]`, and the same in `include` and `extends`.
+//! Compose files from git repositories: `-f https://HOST/REPOSITORY.git[#REF[:DIRECTORY]]`, also in `include` and
+//! `extends`.
 //!
-//! A commit is checked out once into the user's cache, where containers may have directories of it; only what a branch or tag
-//! means is asked anew.
+//! Each commit is checked out once into the user's cache, from which containers may bind-mount directories. Only
+//! branches and tags are resolved again on each use.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,12 +11,12 @@ use super::remote::{cache_path, make};
 use crate::error::{Error, Result};
 use crate::git::GitRef;
 
-/// Docker Compose's variable that switches such files off.
+/// Docker Compose's environment variable for disabling git remotes.
 const SWITCH: &str = "COMPOSE_EXPERIMENTAL_GIT_REMOTE";
-/// What a directory's Compose file is called.
+/// The default Compose file names, in order of preference.
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
-/// The Compose file on this machine.
+/// Checks out the repository unless it is cached, and returns the local path of its Compose file.
 pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
     let switch = std::env::var(SWITCH).unwrap_or_default();
     if matches!(switch.as_str(), "0" | "f" | "F" | "false" | "FALSE" | "False") {
@@ -31,7 +32,7 @@ pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
     find(repository, &checkout)
 }
 
-/// Checks a commit out beside, and moves it where it belongs all at once.
+/// Checks out a commit into a staging directory, then renames it into place atomically.
 fn check_out(repository: &GitRef, cache: &Path, commit: &str, end: &Path) -> Result<()> {
     let staging = cache.join(format!(".{}", std::process::id()));
     let _ = fs::remove_dir_all(&staging);
@@ -39,7 +40,7 @@ fn check_out(repository: &GitRef, cache: &Path, commit: &str, end: &Path) -> Res
     let result = repository.check_out(&staging, commit).and_then(|()| {
         make(end.parent().unwrap_or(cache))?;
         match fs::rename(&staging, end) {
-            // Another command may have been faster with the same.
+            // Another process may have checked out the same commit first.
             Err(_) if end.is_dir() => Ok(()),
             Err(source) => Err(Error::File { action: "write", path: end.to_owned(), source }),
             Ok(()) => Ok(()),
@@ -49,7 +50,7 @@ fn check_out(repository: &GitRef, cache: &Path, commit: &str, end: &Path) -> Res
     result
 }
 
-/// The file that is meant in a checkout.
+/// Returns the Compose file that the git reference selects in a checkout.
 fn find(repository: &GitRef, checkout: &Path) -> Result<PathBuf> {
     let place = checkout.join(repository.inside());
     let file = match place.is_dir() {

@@ -20,13 +20,13 @@ use crate::registry;
 /// Arguments of `orca compose images`.
 #[derive(Debug, Args)]
 pub struct ImagesArgs {
-    /// Only ids
+    /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-    /// table or json
+    /// Format the output: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
-    /// Services; none means all
+    /// Services to list (default: all)
     services: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ struct Row {
     image: Image,
 }
 
-/// Lists the images that the project's containers were made from.
+/// Lists the images used by the project's containers.
 pub async fn images(host: &Host, project: &ProjectArgs, args: ImagesArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let containers = of_services(&mut client, project, &args.services, true).await?;
@@ -80,7 +80,8 @@ pub async fn images(host: &Host, project: &ProjectArgs, args: ImagesArgs) -> Res
     format::print(&args.format, ids, rows.iter().map(describe).collect(), table)
 }
 
-/// The image under the name that the container was made with, while it has that name still.
+/// Builds a row that shows the image name the container was created with, or `<none>` if the image no longer has that
+/// name.
 fn row(container: Container, image: Image) -> Row {
     let asked = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
     let asked = asked.parse::<image::Reference>().map(|name| name.with_default_tag().familiar());

@@ -1,4 +1,4 @@
-//! `orca compose stop|start|restart`: the same containers, ended and run again.
+//! `orca compose stop`, `start` and `restart`, which operate on existing containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,13 +22,13 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
 
-/// Services of a project.
+/// Arguments of `orca compose stop`, shared with `restart`.
 #[derive(Debug, Args)]
 pub struct ServicesArgs {
-    /// Seconds between the stop signal and SIGKILL
+    /// Seconds to wait after the stop signal before sending SIGKILL
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Services; none means all
+    /// Service names (default: all)
     services: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ pub async fn stop(host: &Host, project: &ProjectArgs, args: ServicesArgs) -> Res
     split.end(programs::Verb::Stop, host.dry_run).await
 }
 
-/// Stops these services, or all of a project; or tells what that would do.
+/// Stops the given services, or all services if none are given. With `dry_run`, only prints the steps.
 pub async fn stop_services(client: &mut Client, project: &str, services: &[String], dry_run: bool) -> Result<()> {
     let view = Watch::open(client, project).await?.next().await?;
     let keys = chosen(&view, services);
@@ -64,7 +64,7 @@ pub async fn stop_services(client: &mut Client, project: &str, services: &[Strin
 /// Arguments of `orca compose restart`.
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    /// Leave alone the services that want to be restarted with these
+    /// Don't restart dependent services
     #[arg(long)]
     no_deps: bool,
     #[command(flatten)]
@@ -74,17 +74,17 @@ pub struct RestartArgs {
 /// Arguments of `orca compose start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
-    /// Wait until every container runs and is healthy
+    /// Wait for services to be running and healthy
     #[arg(long)]
     wait: bool,
-    /// Give up waiting after so many seconds
+    /// Maximum time to wait, in seconds
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Services; none means all
+    /// Services to start (default: all)
     services: Vec<String>,
 }
 
-/// Starts services that were stopped or have ended, and with them what they depend on.
+/// Starts stopped or exited services, along with their dependencies.
 pub async fn start(host: &Host, project: &ProjectArgs, args: StartArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
@@ -114,8 +114,9 @@ pub async fn start(host: &Host, project: &ProjectArgs, args: StartArgs) -> Resul
     up::within(args.wait_timeout.map(Duration::from_secs), work).await
 }
 
-/// Starts what rests of these services, each once what it depends on is as it wants it. `since`: the version in which they are declared.
-/// The version in which the last ones were told to start.
+/// Starts the stopped tasks of these services, each once its `depends_on` conditions are met.
+///
+/// `since` is the state version in which the services were declared. Returns the version of the last start request.
 pub async fn start_in_order(
     client: &mut Client,
     progress: &mut Progress,
@@ -125,7 +126,7 @@ pub async fn start_in_order(
 ) -> Result<u64> {
     let mut watch = Watch::open(client, project).await?;
     let mut view = watch.next().await?;
-    // What takes over from others that were stopped rests, too.
+    // Wait for replacement tasks, because a task that replaces a stopped task is also stopped.
     while view.version < since || !view.is_whole(keys) {
         view = watch.next().await?;
     }
@@ -140,7 +141,7 @@ pub async fn start_in_order(
     Ok(since)
 }
 
-/// The tasks of these services that have run and were stopped, with when those runs began.
+/// Returns the stopped tasks of these services that have run before, with the start time of their last run.
 fn stopped_runs(view: &View, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
     let tasks = keys.iter().filter_map(|key| view.service(key)).flat_map(|service| view.current_tasks(service));
     let stopped = tasks.filter(|task| task.intent.stopped && !task.status.state.is_terminal());
@@ -149,7 +150,8 @@ fn stopped_runs(view: &View, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
     ended.map(|(task, container)| (task, container.started_at)).collect()
 }
 
-/// Waits until other runs than these have begun, or will not. A stopped task counts as running: its state does not tell.
+/// Waits until each task in `before` has started a new run or can no longer start. The task state alone is not enough,
+/// because a stopped task still counts as running.
 async fn await_runs(
     client: &mut Client,
     project: &str,
@@ -169,7 +171,8 @@ async fn await_runs(
     }
 }
 
-/// Whether something was stopped, or rests that is to wait for more than the start of others.
+/// Returns whether the stack must be started in dependency order. That is the case if a task was stopped, or if a task
+/// that is not running has a `depends_on` condition other than `service_started`.
 pub async fn has_turns(client: &mut Client, stack: &Stack) -> Result<bool> {
     let is_more = |on: &Dependency| on.condition != DependencyCondition::ServiceStarted;
     let waits = |spec: &&ServiceSpec| spec.depends_on.values().any(is_more);
@@ -206,7 +209,8 @@ fn to_restart(view: &View, services: &[String], no_deps: bool) -> Vec<String> {
     keys
 }
 
-/// Restarts these services of a project, or all; unless `no_deps`, also those that want to be restarted with them.
+/// Restarts the given services, or all services if none are given. Unless `no_deps` is set, also restarts dependents
+/// that have `restart: true`.
 pub async fn restart_services(
     client: &mut Client,
     project: &str,
@@ -218,7 +222,7 @@ pub async fn restart_services(
     let view = watch.next().await?;
     let keys = to_restart(&view, services, no_deps);
     let mut progress = Progress::new();
-    // Whom others depend on first: their namespaces may be shared.
+    // Restart dependencies first, because dependents may share their namespaces.
     for level in levels(&view.services, &keys) {
         let tasks = tasks_where(&view, &level, |task| !has_passed(&view, task));
         if tasks.is_empty() {
@@ -241,8 +245,8 @@ pub async fn restart_services(
     Ok(())
 }
 
-/// Adds the services that are to be restarted with these: `depends_on.SERVICE.restart`. Who shares the network of one is
-/// restarted by its node, once there is a new one to share.
+/// Adds the dependents that set `depends_on.SERVICE.restart`. A service that shares the network namespace of a
+/// restarted service is not added: its node restarts it once the new namespace exists.
 fn with_dependents(view: &View, keys: &mut Vec<String>) {
     let wants = |service: &Service, keys: &[String]| {
         let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
@@ -255,7 +259,8 @@ fn with_dependents(view: &View, keys: &mut Vec<String>) {
     }
 }
 
-/// Adds what these services depend on, as far as it has been brought up. Of one that was made with `--no-deps` only the file says it.
+/// Adds the deployed dependencies of these services. For a service created with `--no-deps`, only the Compose file
+/// lists them.
 fn with_dependencies(view: &View, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
     let needs = |keys: &[String]| {
         let services = keys.iter().filter_map(|key| view.service(key));
@@ -278,24 +283,26 @@ fn has_restarted(task: &Task) -> bool {
     })
 }
 
-/// The keys of the services asked for, or of all. One that has not been brought up has none.
+/// Returns the keys of the requested services, or of all services if none are requested. Services that are not deployed
+/// are omitted.
 fn chosen(view: &View, services: &[String]) -> Vec<String> {
     let named = |service: &&Service| services.is_empty() || services.iter().any(|key| key == service.spec.owner());
     view.services.iter().filter(named).map(|service| service.spec.key().to_owned()).collect()
 }
 
-/// Those asked for that have not been brought up.
+/// Returns the requested services that are not deployed.
 fn missing<'a>(view: &'a View, services: &'a [String]) -> impl Iterator<Item = &'a String> {
     services.iter().filter(move |key| view.service(key).is_none())
 }
 
-/// Whether the task is a step that has done its part.
+/// Returns whether the task is a `pre_start` step that has completed.
 fn has_passed(view: &View, task: &Task) -> bool {
     let is_step = |service: &Service| service.id == task.service && service.spec.step_of.is_some();
     task.status.state == TaskState::Complete && view.services.iter().any(is_step)
 }
 
-/// The tasks of these services that do not run, but for steps that have done their part and for what is being replaced.
+/// Returns the tasks of these services that are not running, except completed `pre_start` steps and tasks that are
+/// being replaced.
 fn resting(view: &View, keys: &[String]) -> Vec<String> {
     let is_current = |task: &Task| {
         view.services.iter().any(|service| service.id == task.service && service.spec_version == task.spec_version)
@@ -303,7 +310,7 @@ fn resting(view: &View, keys: &[String]) -> Vec<String> {
     tasks_where(view, keys, |task| !is_up(task) && is_current(task) && !has_passed(view, task))
 }
 
-/// Whether the task's container runs or is about to.
+/// Returns whether the task's container is running or about to start.
 fn is_up(task: &Task) -> bool {
     !task.status.state.is_terminal() && !task.intent.stopped
 }
@@ -322,7 +329,7 @@ async fn set_intent(client: &mut Client, tasks: &[String], action: IntentAction)
     Ok(client.control.set_intent(request).await?.into_inner().version)
 }
 
-/// Tells what an intent would lead to.
+/// Prints what starting, stopping or restarting these tasks would do.
 async fn foresee_intent(client: &mut Client, tasks: Vec<String>, action: IntentAction) -> Result<()> {
     if !tasks.is_empty() {
         let change = Change::SetIntent(SetIntentRequest { tasks, action: action.into() });
@@ -331,7 +338,7 @@ async fn foresee_intent(client: &mut Client, tasks: Vec<String>, action: IntentA
     Ok(())
 }
 
-/// Tells what stopping these services would do.
+/// Prints what stopping these services would do.
 async fn stop_foreseen(client: &mut Client, view: &View, keys: &[String]) -> Result<()> {
     for level in levels(&view.services, keys).into_iter().rev() {
         foresee_intent(client, tasks_where(view, &level, is_up), IntentAction::Stop).await?;
@@ -339,7 +346,7 @@ async fn stop_foreseen(client: &mut Client, view: &View, keys: &[String]) -> Res
     Ok(())
 }
 
-/// Stops the services of these keys, each once nothing that depends on it runs.
+/// Stops the services in `keys`, each after its dependents have stopped.
 pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], timeout: Option<Duration>) -> Result<()> {
     let mut watch = Watch::open(client, stack).await?;
     let mut view = watch.next().await?;
@@ -363,7 +370,7 @@ pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], ti
     Ok(())
 }
 
-/// Whether no process of the task runs or will.
+/// Returns whether the task has no running process and will not start one.
 fn rests(task: &Task) -> bool {
     if task.status.state.is_terminal() || task.desired > TaskState::Running {
         return true;
@@ -373,8 +380,8 @@ fn rests(task: &Task) -> bool {
         && !matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
 }
 
-/// Ends containers, and gives them less (or more) time than their spec says. All are told at once: one that waited for its turn could have
-/// been killed by then.
+/// Stops containers with a timeout that overrides their spec. The requests are sent concurrently, because a container
+/// that had to wait for its request could be killed before it arrives.
 pub async fn end_within(client: &Client, containers: Vec<String>, timeout: Duration) -> Result<()> {
     let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
     let stops = containers.into_iter().map(|container| {
@@ -387,13 +394,13 @@ pub async fn end_within(client: &Client, containers: Vec<String>, timeout: Durat
     Ok(())
 }
 
-/// Ends containers at once.
+/// Sends SIGKILL to the running containers of these services.
 pub async fn kill(client: &Client, view: &View, keys: &[String]) {
     let kills = running(view, keys).into_iter().map(|container| {
         let mut node = client.node.clone();
         async move { node.kill_container(KillContainerRequest { container, signal: "SIGKILL".into() }).await }
     });
-    // One that has just ended by itself is what is wanted.
+    // Ignore errors: a container that has just exited needs no kill.
     let _ = join_all(kills).await;
 }
 
@@ -406,7 +413,8 @@ fn running(view: &View, keys: &[String]) -> Vec<String> {
     runs.map(|container| container.id.to_string()).collect()
 }
 
-/// The keys in levels: each level depends only on those before it. What is left of a cycle comes last.
+/// Groups the keys into levels, each of which depends only on earlier levels. Services blocked by a dependency cycle
+/// form the last level.
 fn levels(services: &[Service], keys: &[String]) -> Vec<Vec<String>> {
     let mut left: BTreeMap<&str, &Service> = services
         .iter()

@@ -1,4 +1,4 @@
-//! `orca compose logs`, and how the lines of many containers are shown together.
+//! `orca compose logs`, and the printer that interleaves the log lines of several containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,20 +23,21 @@ use crate::terminal;
 pub struct LogsArgs {
     #[command(flatten)]
     flags: LogsFlags,
-    /// Without the containers' names
+    /// Don't print the container name before each line
     #[arg(long)]
     no_log_prefix: bool,
-    /// Without colour
+    /// Produce monochrome output
     #[arg(long)]
     no_color: bool,
-    /// Only this container of each service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, value_name = "NUMBER")]
     index: Option<u32>,
-    /// Services; none means all
+    /// Services to show logs for (default: all)
     services: Vec<String>,
 }
 
-/// Shows the output of a project's containers; with `--follow` also of those that come later, until none is meant to run.
+/// Prints the logs of a project's containers. With `--follow`, also prints those of containers that start later, until
+/// all have stopped.
 pub async fn logs(host: &Host, project: &ProjectArgs, args: LogsArgs) -> Result<()> {
     let name = project.name()?;
     let request = args.flags.request(String::new())?;
@@ -44,7 +45,7 @@ pub async fn logs(host: &Host, project: &ProjectArgs, args: LogsArgs) -> Result<
     let mut containers = ps::of_services(&mut client, project, &args.services, true).await?;
     let slot = |container: &Container| container.task.as_ref().map(|task| task.slot);
     containers.retain(|container| args.index.is_none_or(|index| slot(container) == Some(index)));
-    // As Compose: a service with `attach: false` is shown to who names it.
+    // As in Compose, the logs of a service with `attach: false` are shown only if it is named explicitly.
     let silent = match args.services.is_empty() && project.has_file()? {
         true => project.load_all_profiles()?.silent_services(),
         false => BTreeSet::new(),
@@ -57,7 +58,7 @@ pub async fn logs(host: &Host, project: &ProjectArgs, args: LogsArgs) -> Result<
     let mut shown = Shown { args, silent, client, project: name, here, request, own, labels, outputs, printer };
     shown.begin(&containers, watch.is_some());
     let mut over = std::pin::pin!(over(shown.request.until));
-    // What runs on when no service does, as a command of `compose run`, is shown to its end.
+    // Containers that outlive all services, such as those of `compose run`, are followed until they exit.
     while watch.is_some() || shown.outputs.is_active() {
         let is_watched = watch.is_some();
         tokio::select! {
@@ -75,12 +76,12 @@ pub async fn logs(host: &Host, project: &ProjectArgs, args: LogsArgs) -> Result<
     }
     match shown.outputs.is_whole() {
         true => Ok(()),
-        // What is missing has been told.
+        // The missing logs have already been reported.
         false => Err(Error::Exit(1)),
     }
 }
 
-/// Watches the project; `None` where nothing is followed, or nobody tells what begins.
+/// Opens a watch on the project. Returns `None` without `--follow` or if the watch cannot be opened.
 async fn watch(client: &mut Client, project: &str, follow: bool) -> Option<Watch> {
     if !follow {
         return None;
@@ -89,7 +90,8 @@ async fn watch(client: &mut Client, project: &str, follow: bool) -> Option<Watch
     watch.inspect_err(unwatched).ok()
 }
 
-/// Those that run write on, whether managers can be asked or not.
+/// Warns that new containers will be missed. The logs of running containers do not depend on the managers, so they
+/// continue.
 fn unwatched(error: &Error) {
     eprintln!("orca: containers that start later are not shown: {error}");
 }
@@ -101,32 +103,33 @@ async fn next(watch: &mut Option<Watch>) -> Result<View> {
     }
 }
 
-/// A container with when its last run began, if there was one.
+/// Returns a container's ID and the start time of its last run, or `None` if it has never run.
 fn run(container: &Container) -> Option<(String, Timestamp)> {
     let began = container.status.as_ref().map(|status| Timestamp(status.started_at)).filter(|at| at.is_set())?;
     Some((container.id.clone(), began))
 }
 
-/// Whose output is shown, and how.
+/// Reads and prints the logs of the selected containers.
 struct Shown {
     args: LogsArgs,
-    /// Services that are not shown.
+    /// The services whose logs are hidden (`attach: false`).
     silent: BTreeSet<String>,
     client: Client,
     project: String,
-    /// This node's id.
+    /// The ID of the local node.
     here: String,
     request: LogsRequest,
-    /// The last runs of containers that were there when the command began: not all of them are of services.
+    /// The last run of each known container. This includes containers that existed when the command started and belong
+    /// to no service.
     own: Runs,
-    /// The name of each container that is read, without the project's.
+    /// The name of each container whose logs are read, without the project prefix.
     labels: Vec<String>,
     outputs: Outputs,
     printer: Printer,
 }
 
 impl Shown {
-    /// Begins with the containers that there are.
+    /// Starts reading the logs of existing containers. `may_continue` is whether more runs may start later.
     fn begin(&mut self, containers: &[Container], goes_on: bool) {
         self.outputs.expect(self.own.clone(), goes_on);
         for container in containers {
@@ -135,7 +138,7 @@ impl Shown {
                 self.read(container.id.clone(), label, !human::is_up(container));
             }
         }
-        // Of what begins after the command did every line is new.
+        // `--tail` does not apply to containers that start later, because all their lines are new.
         self.request.tail = None;
     }
 
@@ -145,7 +148,7 @@ impl Shown {
         self.outputs.read(self.client.clone(), LogsRequest { container, ..self.request.clone() }, is_over);
     }
 
-    /// Begins to read what is new in a view. Whether more may come.
+    /// Starts reading the logs of the containers that are new in `view`. Returns whether more runs may start.
     fn see(&mut self, view: &View) -> bool {
         let only = &self.args.services;
         let is_named = |owner: &str| only.is_empty() || only.iter().any(|name| name == owner);
@@ -156,7 +159,7 @@ impl Shown {
         let tasks = services.iter().flat_map(|service| view.current_tasks(service)).filter(is_here);
         let tasks: Vec<&Task> = tasks.filter(|task| self.args.index.is_none_or(|index| task.slot == index)).collect();
         let has_ended = |task: &Task| task.status.state.is_terminal() || task.intent.stopped;
-        // Between a container and the one that replaces it there is none.
+        // Keep following in the gap between a container and its replacement.
         let goes_on = !view.is_whole(&keys) || !tasks.iter().all(|task| has_ended(task));
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
@@ -171,7 +174,7 @@ impl Shown {
         goes_on
     }
 
-    /// `false`: nobody reads any more.
+    /// Prints a log event. Returns `false` if standard output is closed.
     fn show(&mut self, told: Told) -> bool {
         match told {
             Told::Lines(lines) => {
@@ -179,7 +182,7 @@ impl Shown {
                     let text = if self.request.timestamps { line.stamped() } else { line.text() };
                     (&*self.labels[*number], text)
                 });
-                // All to standard output, as Compose.
+                // As in Compose, both streams go to standard output.
                 self.printer.print(false, texts)
             }
             Told::Missing(number, error) => {
@@ -190,15 +193,15 @@ impl Shown {
     }
 }
 
-/// A container's name without the project's: `web-1`.
+/// Returns a container's name without the project prefix, such as `web-1`.
 pub fn label<'a>(name: &'a str, project: &str) -> &'a str {
     name.strip_prefix(project).and_then(|rest| rest.strip_prefix('-')).unwrap_or(name)
 }
 
-/// Docker Compose's order of colours: cyan, yellow, green, magenta, blue, and their bright ones.
+/// The ANSI colours in Docker Compose's order: cyan, yellow, green, magenta, blue, then their bright variants.
 const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
-/// Prints lines with the name of their container in front.
+/// Prints log lines prefixed with the container name.
 #[derive(Debug)]
 pub struct Printer {
     prefix: bool,
@@ -208,20 +211,20 @@ pub struct Printer {
 }
 
 impl Printer {
-    /// A printer that knows no container yet.
+    /// Creates a printer with no registered containers.
     pub fn new(prefix: bool, colour: bool) -> Self {
         let colour = colour && manner::is_coloured(terminal::stdout_is_terminal());
         Self { prefix, colour, colours: BTreeMap::new(), width: 0 }
     }
 
-    /// Gives a container its colour.
+    /// Registers a container name and assigns it a colour.
     pub fn add(&mut self, label: String) {
         self.width = self.width.max(label.len());
         let next = COLOURS[self.colours.len() % COLOURS.len()];
         self.colours.entry(label).or_insert(next);
     }
 
-    /// Prints whole lines, each after the name of its container; `false` when nobody reads any more.
+    /// Prints complete lines, each prefixed with its container name. Returns `false` if the output is closed.
     pub fn print<'a>(&self, stderr: bool, lines: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> bool {
         let mut text = Vec::new();
         for (label, line) in lines {
@@ -231,7 +234,7 @@ impl Printer {
         output::write_raw(stderr, &text)
     }
 
-    /// Prints a remark of Orca's own about a container.
+    /// Prints a status message about a container, such as its exit code.
     pub fn remark(&mut self, label: &str, words: &str) {
         let _ = self.styled(label, &format!("{label} {words}")).push("\n").print();
     }
@@ -243,7 +246,7 @@ impl Printer {
         }
     }
 
-    /// Returns `text` in the colour of the container with this label, if colours are on.
+    /// Returns `text` in the colour of the container with this label, if colours are enabled.
     fn styled(&self, label: &str, text: &str) -> SafeText {
         let mut styled = SafeText::default();
         match self.colour {

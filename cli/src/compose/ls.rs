@@ -16,16 +16,16 @@ use crate::output::table::Table;
 /// Arguments of `orca compose ls`.
 #[derive(Debug, Args)]
 pub struct LsArgs {
-    /// Also projects that do not run
+    /// Also show stopped projects
     #[arg(short, long)]
     all: bool,
-    /// Only projects that fit: name=PATTERN
+    /// Filter output by project name: name=PATTERN
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only names
+    /// Only display project names
     #[arg(short, long)]
     quiet: bool,
-    /// table or json
+    /// Format the output: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
@@ -37,7 +37,7 @@ struct Project {
 }
 
 impl Project {
-    /// `running(2), exited(1)`.
+    /// Formats the number of containers in each state, such as `running(2), exited(1)`.
     fn status(&self) -> String {
         self.states.iter().map(|(state, count)| format!("{state}({count})")).collect::<Vec<_>>().join(", ")
     }

@@ -1,4 +1,4 @@
-//! What `up` and `create` have in common: the way from a Compose file to containers that are made. And `orca compose create`.
+//! `orca compose create`, and the container creation logic that it shares with `up`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,30 +20,31 @@ use crate::output::progress::{self, Progress};
 use crate::plan::{self, Planned};
 use crate::surface;
 
-/// How containers are made.
+/// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Default, Args)]
 pub struct Making {
-    /// Pull images before: always, missing, never, or as each service's pull_policy says
+    /// Pull images before creating containers: always, missing, never, or policy (use each service's pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
-    /// Do not show how pulls come along
+    /// Pull without printing progress information
     #[arg(long)]
     quiet_pull: bool,
     #[command(flatten)]
     build: build::BuildFlags,
-    /// Number of containers of a service
+    /// Scale a service to the given number of containers
     #[arg(long, value_name = "SERVICE=NUMBER", value_parser = up::scale)]
     pub scale: Vec<(String, u32)>,
-    /// Make new containers even if nothing has changed
+    /// Recreate containers even if their configuration and image haven't changed
     #[arg(long, conflicts_with = "no_recreate")]
     force_recreate: bool,
-    /// Keep containers even if something has changed
+    /// Don't recreate existing containers, even if their configuration has changed
     #[arg(long)]
     no_recreate: bool,
-    /// Remove containers of services that the file no longer has
+    /// Remove containers for services not defined in the Compose file
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = surface::go_bool)]
     remove_orphans: Option<bool>,
-    /// Assume yes: use remote Compose files, and recreate volumes whose definition has changed (their data is lost)
+    /// Assume yes to all prompts: use remote Compose files, and recreate volumes whose definition has changed (their
+    /// data is lost)
     #[arg(short, long, alias = "y")]
     pub yes: bool,
 }
@@ -53,40 +54,40 @@ pub struct Making {
 pub struct CreateArgs {
     #[command(flatten)]
     making: Making,
-    /// Services; none means all
+    /// Services to create (default: all)
     services: Vec<String>,
 }
 
-/// What is made anew though nothing has changed, besides what the flags that `up` and `create` share say.
+/// Options for recreating containers, in addition to the flags that `up` and `create` share.
 #[derive(Debug, Default)]
 pub struct Anew<'a> {
-    /// The services that the user named; none means all.
+    /// The services named on the command line. Empty means all.
     pub services: &'a [String],
-    /// What those depend on.
+    /// Whether to also recreate the dependencies of the named services.
     pub dependencies: bool,
-    /// Anonymous volumes, and with them their containers.
+    /// Whether to recreate anonymous volumes, and therefore their containers.
     pub volumes: bool,
-    /// How long containers that give way have between the stop signal and SIGKILL; as they say themselves if nobody does.
+    /// The time between the stop signal and SIGKILL for replaced containers. `None` uses each container's grace period.
     pub timeout: Option<Duration>,
 }
 
-/// What was declared.
+/// A stack that has been submitted to the managers.
 #[derive(Debug)]
 pub struct Made {
-    /// As it was sent.
+    /// The stack as it was submitted.
     pub stack: Stack,
-    /// The keys of its services.
+    /// The keys of the stack's services.
     pub keys: Vec<String>,
-    /// The version that it made.
+    /// The state version that the request produced.
     pub since: u64,
-    /// Just before.
+    /// The time just before the request was sent.
     pub at: Timestamp,
-    /// What rests of it is yet to be started, each service in its turn.
+    /// Whether the client still has to start the stopped containers in dependency order.
     in_turn: bool,
 }
 
 impl Made {
-    /// Starts what is yet to be started, and shows progress until the goal is reached.
+    /// Starts any remaining containers and shows progress until the wait condition is met.
     pub async fn wait(&self, client: &mut Client, goal: Goal, patience: Option<Duration>) -> Result<()> {
         let mut progress = Progress::new();
         let result = up::within(patience, self.start(client, &mut progress, goal)).await;
@@ -94,7 +95,7 @@ impl Made {
         result
     }
 
-    /// The same as a part of what is shown already.
+    /// Like [`wait`](Self::wait), but uses an existing progress display and has no timeout.
     pub async fn start(&self, client: &mut Client, progress: &mut Progress, goal: Goal) -> Result<()> {
         let (project, keys) = (&self.stack.name, &self.keys);
         let since = match self.in_turn {
@@ -105,7 +106,7 @@ impl Made {
     }
 }
 
-/// Makes the application's containers, and starts none.
+/// Creates the application's containers without starting them.
 pub async fn create(host: &Host, project: &ProjectArgs, args: CreateArgs) -> Result<()> {
     super::consent::assume_yes(args.making.yes);
     let loaded = project.load(&args.services)?;
@@ -121,7 +122,7 @@ pub async fn create(host: &Host, project: &ProjectArgs, args: CreateArgs) -> Res
     up::unless_interrupted(created).await
 }
 
-/// What `up` would ask the managers for a project, and what it would do before. Changes nothing.
+/// Returns the request that `up` would send for a project, and the steps that would precede it. Makes no changes.
 pub async fn draft(client: &mut Client, project: &ProjectArgs) -> Result<(ApplyStackRequest, Vec<Step>)> {
     let loaded = project.load(&[])?;
     let needs_programs = !loaded.providers()?.is_empty() || !compose_spec::models(&loaded.project).is_empty();
@@ -135,7 +136,7 @@ pub async fn draft(client: &mut Client, project: &ProjectArgs) -> Result<(ApplyS
     Ok((request, before))
 }
 
-/// Where no container is started, none can be there for a provider.
+/// Rejects a provider that depends on containers. Used by commands that start no containers.
 pub async fn unstarted(_: Stack, provider: &compose_spec::Provider) -> Result<()> {
     let needs: Vec<&str> = provider.needs.iter().map(|(service, _)| service.as_str()).collect();
     Err(Error::Unsupported {
@@ -149,7 +150,7 @@ pub async fn unstarted(_: Stack, provider: &compose_spec::Provider) -> Result<()
 }
 
 impl Making {
-    /// Brings up the containers that a provider depends on, and waits until they are as it wants them.
+    /// Starts the containers that a provider depends on, and waits until its `depends_on` conditions are met.
     pub async fn bring(
         &self,
         client: &mut Client,
@@ -158,7 +159,7 @@ impl Making {
         provider: &compose_spec::Provider,
     ) -> Result<()> {
         let services: Vec<String> = provider.needs.iter().map(|(service, _)| service.clone()).collect();
-        // What is to be made anew is so with the rest.
+        // Forced recreation happens later, with the rest of the project.
         let making = Self {
             pull: self.pull,
             quiet_pull: self.quiet_pull,
@@ -178,24 +179,26 @@ impl Making {
         meet(client, &mut Progress::new(), &made.stack.name, needs, made.since).await
     }
 
-    /// The usual manner, with builds that are shown or not.
+    /// Returns default options that keep orphans and optionally suppress build output.
     pub fn silent(quiet_build: bool) -> Self {
         let build = build::BuildFlags { quiet_build, ..build::BuildFlags::default() };
         Self { build, remove_orphans: Some(false), ..Self::default() }
     }
 
-    /// As the flag says, else the project's environment, to which `.env` belongs.
+    /// Returns whether to remove orphans: the flag if given, or else `COMPOSE_REMOVE_ORPHANS` from the project's
+    /// environment, including `.env`.
     fn removes_orphans(&self, environment: &BTreeMap<String, String>) -> bool {
         let variable = || environment.get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| surface::compose_bool(value));
         self.remove_orphans.unwrap_or_else(variable)
     }
 
-    /// Whether builds are to be silent.
+    /// Returns whether build output is suppressed.
     pub fn quiet_build(&self) -> bool {
         self.build.quiet_build
     }
 
-    /// Declares the stack; with `start` its containers are started too.
+    /// Prepares images and volumes, then submits the stack to the managers. With `start`, its containers are also
+    /// started.
     pub async fn make(
         &self,
         client: &mut Client,
@@ -227,12 +230,12 @@ impl Making {
             Some(_) => ending(client, &stack.name, &planned).await?,
             None => Vec::new(),
         };
-        // Managers see to the turn of new containers alone.
+        // The managers enforce the start order only for new containers.
         let in_turn = start && lifecycle::has_turns(client, &stack).await?;
         let request = ApplyStackRequest { start_stopped: start && !in_turn, ..request };
         let since = client.control.apply_stack(request).await?.into_inner().version;
         if let Some(timeout) = anew.timeout {
-            // One that has ended by itself is what is wanted.
+            // Ignore errors: a container that has already exited needs no stop.
             let _ = lifecycle::end_within(client, ending, timeout).await;
         }
         for service in &planned.reply.services {
@@ -242,7 +245,7 @@ impl Making {
         Ok(Made { stack, keys, since, at, in_turn })
     }
 
-    /// Tells what [`make`](Self::make) would do.
+    /// Prints the steps that creating the stack would take.
     pub async fn foresee(
         &self,
         client: &mut Client,
@@ -259,7 +262,8 @@ impl Making {
         Ok(())
     }
 
-    /// What [`make`](Self::make) would do before it asks the managers, what comes of itself beside that, and what it would ask.
+    /// Plans the creation of the stack without making changes. Returns the steps before the request, the steps that
+    /// happen implicitly with it (volume creation), and the request.
     async fn draft(
         &self,
         client: &mut Client,
@@ -274,7 +278,7 @@ impl Making {
         localize(client, &mut stack).await?;
         let wanted: BTreeSet<&str> = stack.services.iter().map(|service| service.key()).collect();
         let pulled = pull::foreseen(client, loaded, &wanted, self.pull).await?;
-        // What is pulled first is not missing.
+        // Skip the preflight check for images that would be pulled or built first.
         let mut here = stack.clone();
         let built = build::foreseen(client, loaded, &wanted, self.build).await?;
         here.services
@@ -298,14 +302,14 @@ impl Making {
         outdated: &BTreeSet<String>,
         mut keep_replicas: Vec<String>,
     ) -> ApplyStackRequest {
-        // Who says a number now means it.
+        // An explicit `--scale` overrides `x-orca-replicas: keep`.
         keep_replicas.retain(|key| !self.scale.iter().any(|(scaled, _)| scaled == key));
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };
         let force = |key: &str| match anew.services.is_empty() || anew.services.iter().any(|name| name == key) {
             true => self.force_recreate || anew.volumes,
             false => anew.dependencies,
         };
-        // Steps run anew with their service.
+        // `pre_start` steps run again when their service is recreated.
         let forced = stack.services.iter().filter(|spec| force(spec.owner()) || outdated.contains(spec.owner()));
         ApplyStackRequest {
             stack: Some(stack.clone().into()),
@@ -320,7 +324,8 @@ impl Making {
     }
 }
 
-/// Waits until services that have been started are as those that depend on them want them; of an optional one a failure is told alone.
+/// Waits until the started services meet their `depends_on` conditions. If an optional dependency fails, only a warning
+/// is printed.
 pub async fn meet(
     client: &mut Client,
     progress: &mut Progress,
@@ -342,7 +347,7 @@ pub async fn meet(
     Ok(())
 }
 
-/// The containers that run and are to go, or to be replaced.
+/// Returns the running containers that the plan removes or replaces.
 async fn ending(client: &mut Client, project: &str, planned: &Planned) -> Result<Vec<String>> {
     let tasks = planned.reply.services.iter().flat_map(|service| &service.tasks);
     let tasks = tasks.filter(|task| matches!(task.action(), PlanAction::Removed | PlanAction::Replaced));
@@ -351,7 +356,7 @@ async fn ending(client: &mut Client, project: &str, planned: &Planned) -> Result
     Ok(containers.into_iter().filter(|it| names.contains(it.name.as_str())).map(|it| it.id).collect())
 }
 
-/// A project belongs to the node where `up` runs, so that binds and `./` mean what they say.
+/// Pins every service to the node where `up` runs, so that bind mounts and relative paths refer to that node's files.
 pub async fn pin(client: &mut Client, stack: &mut Stack) -> Result<()> {
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let node: NodeId =
@@ -362,7 +367,8 @@ pub async fn pin(client: &mut Client, stack: &mut Stack) -> Result<()> {
     Ok(())
 }
 
-/// External networks are the node's own where it has one of that name: the managers need not know it.
+/// Resolves external networks to local-scope networks of the same name, if the node has them. The managers do not need
+/// to know these networks.
 pub async fn localize(client: &mut Client, stack: &mut Stack) -> Result<()> {
     if stack.external_networks.is_empty() {
         return Ok(());
@@ -379,7 +385,8 @@ pub async fn localize(client: &mut Client, stack: &mut Stack) -> Result<()> {
         for attachment in attachments.iter_mut().filter(|attachment| own.contains(&attachment.network)) {
             if !stack.networks.iter().any(|network| network.name == attachment.network) {
                 attachment.local = true;
-                // Managers give a service its name on their networks; on this one its containers bear it.
+                // The managers register the service name only on networks that they manage, so add it as a container
+                // alias here.
                 attachment.aliases.push(key.clone());
             }
         }
@@ -387,7 +394,7 @@ pub async fn localize(client: &mut Client, stack: &mut Stack) -> Result<()> {
     Ok(())
 }
 
-/// Asks the node what would fail, so that nothing is begun that cannot be finished.
+/// Runs the node's preflight checks, so that a deployment that would fail is not started.
 pub async fn preflight(client: &mut Client, stack: &Stack) -> Result<()> {
     let services = stack.services.iter().cloned().map(Into::into).collect();
     let reply = client.node.preflight(PreflightRequest { services }).await?.into_inner();
@@ -396,7 +403,8 @@ pub async fn preflight(client: &mut Client, stack: &Stack) -> Result<()> {
     if problems.is_empty() { Ok(()) } else { Err(Error::NotConverged(problems.join("\n"))) }
 }
 
-/// The services that are there but that the file no longer has, to be removed; without `remove` they are only named.
+/// Returns the deployed services that are no longer in the Compose file. Without `remove`, warns about them and returns
+/// none.
 async fn found_orphans(client: &mut Client, loaded: &Loaded, remove: bool) -> Result<Vec<String>> {
     let stack = loaded.name().to_owned();
     let services = client.control.list_services(ListServicesRequest { stack: Some(stack.clone()) }).await?;
@@ -415,12 +423,12 @@ async fn found_orphans(client: &mut Client, loaded: &Loaded, remove: bool) -> Re
     Ok(Vec::new())
 }
 
-/// The key in the Compose file: of a step, that of its service.
+/// Returns the service's key in the Compose file. For a `pre_start` step, returns the key of the service that owns it.
 pub fn owner(spec: api::types::ServiceSpec) -> Option<String> {
     spec.step_of.or(spec.stack.map(|member| member.key))
 }
 
-/// Tells what [`orphans`] would do.
+/// Prints the steps that removing orphaned services would take.
 pub async fn orphans_foreseen(client: &mut Client, loaded: &Loaded, remove: bool) -> Result<()> {
     let services = found_orphans(client, loaded, remove).await?;
     if !services.is_empty() {
@@ -430,7 +438,7 @@ pub async fn orphans_foreseen(client: &mut Client, loaded: &Loaded, remove: bool
     Ok(())
 }
 
-/// Removes services that are there but that the file no longer has, or names them.
+/// Removes deployed services that are no longer in the Compose file. Without `remove`, only warns about them.
 pub async fn orphans(client: &mut Client, loaded: &Loaded, remove: bool) -> Result<()> {
     let stack = loaded.name().to_owned();
     let orphans = found_orphans(client, loaded, remove).await?;

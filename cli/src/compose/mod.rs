@@ -1,4 +1,4 @@
-//! `orca compose …`, and `orca up` and `orca down` for short.
+//! `orca compose`, and the shortcuts `orca up` and `orca down`.
 
 mod build;
 mod changed_volumes;
@@ -50,7 +50,7 @@ pub use project::ProjectArgs;
 pub use up::UpArgs;
 pub use view::{View, Watch};
 
-/// `orca compose [OPTIONS] VERB`.
+/// Arguments of `orca compose`.
 #[derive(Debug, Args)]
 pub struct ComposeArgs {
     #[command(flatten)]
@@ -61,90 +61,90 @@ pub struct ComposeArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Create and start the application
+    /// Create and start containers
     Up(Box<UpArgs>),
-    /// Make the application's containers, and start none
+    /// Create containers for services without starting them
     Create(Box<making::CreateArgs>),
-    /// Stop and remove the application
+    /// Stop and remove containers and networks
     Down(WithYes<DownArgs>),
-    /// List its containers
+    /// List containers
     Ps(ps::PsArgs),
-    /// List the images of its containers
+    /// List images used by the created containers
     Images(images::ImagesArgs),
-    /// Build the images of its services
+    /// Build or rebuild services
     Build(Box<WithYes<build::BuildArgs>>),
-    /// Pull the images of its services
+    /// Pull service images
     Pull(WithYes<pull::PullArgs>),
-    /// Push the images of its services that are built
+    /// Push built service images
     Push(WithYes<push::PushArgs>),
-    /// Publish the application's files in a registry, for -f oci://REPOSITORY[:TAG]
+    /// Publish the application's Compose files to a registry, for use with -f oci://REPOSITORY[:TAG]
     Publish(publish::PublishArgs),
-    /// Show its output
+    /// View output from containers
     Logs(logs::LogsArgs),
-    /// Run a program in a container of a service
+    /// Execute a command in a running container
     Exec(exec::ExecArgs),
-    /// Copy files between a service's containers and this machine
+    /// Copy files/folders between a service container and the local filesystem
     Cp(files::CopyArgs),
-    /// Write the files of a service's container as a tar
+    /// Export a service container's filesystem as a tar archive
     Export(files::ExportArgs),
-    /// Make an image of a service's container
+    /// Create a new image from a service container's changes
     Commit(files::CommitArgs),
-    /// Stop services; their containers stay
+    /// Stop services without removing their containers
     Stop(WithYes<lifecycle::ServicesArgs>),
     /// Start stopped services
     Start(lifecycle::StartArgs),
     /// Restart services
     Restart(lifecycle::RestartArgs),
-    /// Freeze services
+    /// Pause services
     Pause(verbs::Services),
-    /// Thaw services
+    /// Unpause services
     Unpause(verbs::Services),
-    /// Send services a signal
+    /// Force stop service containers, or send them a signal
     Kill(verbs::KillArgs),
-    /// Show the processes of services
+    /// Display the running processes
     Top(verbs::Services),
-    /// Show what services use
+    /// Display a live stream of container resource usage statistics
     Stats(verbs::StatsArgs),
-    /// Show where a port of a service is published
+    /// Print the public port for a port binding
     Port(verbs::PortArgs),
-    /// Show what happens to the application
+    /// Receive real-time events from containers
     Events(verbs::EventsArgs),
-    /// Join this terminal to a container of a service
+    /// Attach local standard input, output, and error streams to a service's running container
     Attach(verbs::AttachArgs),
-    /// Wait for containers of services to end
+    /// Block until service containers stop
     Wait(verbs::WaitArgs),
-    /// Run one command in a new container of a service
+    /// Run a one-off command on a service
     Run(Box<WithYes<oneoff::RunArgs>>),
-    /// Remove services that do not run
+    /// Remove stopped service containers
     Rm(remove::RemoveArgs),
-    /// Change the number of containers of services
+    /// Scale services
     Scale(WithYes<up::ScaleArgs>),
     /// List volumes
     Volumes(verbs::VolumesArgs),
-    /// List projects
+    /// List Compose projects
     Ls(ls::LsArgs),
-    /// Check the Compose file and print it in its canonical form
+    /// Parse, resolve and render the Compose file in canonical format
     Config(WithYes<config::ConfigArgs>),
-    /// Bring the application up, and what changes here into its containers, until Ctrl-C
+    /// Start the application and update its containers when local files change
     Watch(WithYes<watch::WatchArgs>),
-    /// The same as config
+    /// Alias for config
     Convert(WithYes<config::ConfigArgs>),
-    /// Show the version
+    /// Show version information
     Version(VersionArgs),
 }
 
 /// Arguments of `orca compose version`.
 #[derive(Debug, Args)]
 struct VersionArgs {
-    /// Only the number
+    /// Show only the version number
     #[arg(long)]
     short: bool,
-    /// pretty or json
+    /// Format the output: pretty or json
     #[arg(short, long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
 }
 
-/// Runs a verb.
+/// Runs an `orca compose` subcommand.
 pub async fn run(host: &Host, args: ComposeArgs) -> Result<()> {
     let ComposeArgs { project, verb } = args;
     project.choose_manner()?;
@@ -187,13 +187,13 @@ pub async fn run(host: &Host, args: ComposeArgs) -> Result<()> {
     }
 }
 
-/// `orca up`.
+/// Runs `orca up`.
 pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> {
     project.choose_manner()?;
     up::up(&project.host(host), project, args).await
 }
 
-/// `orca down`.
+/// Runs `orca down`.
 pub async fn down(host: &Host, project: &ProjectArgs, args: DownArgs) -> Result<()> {
     project.choose_manner()?;
     down::down(&project.host(host), project, args).await

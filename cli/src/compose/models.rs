@@ -1,4 +1,5 @@
-//! `models:`, run by the model runner's program (`docker-model`): pulled, configured, and made known to the services that use them.
+//! Support for `models:`. Uses the model runner (`docker-model`) to pull and configure models, and passes their
+//! endpoints to the services that use them.
 
 use std::path::PathBuf;
 
@@ -8,12 +9,12 @@ use serde_json::Value;
 use super::programs;
 use crate::error::{Error, Result};
 
-/// The program that runs models, where there is one.
+/// Returns the path of the model runner, if it is installed.
 pub fn runner() -> Option<PathBuf> {
     programs::find("model")
 }
 
-/// Has the models of a project pulled and configured; what their services are told.
+/// Pulls and configures a project's models, and returns the environment variables for the services that use them.
 pub async fn ensure(project: &Project) -> Result<Variables> {
     let models = compose_spec::models(project);
     let (Some(program), false) = (runner(), models.is_empty()) else { return Ok(Variables::new()) };

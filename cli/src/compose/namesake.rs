@@ -1,4 +1,5 @@
-//! Applications in directories of one name, which nobody has named otherwise: who brings one up or down must not end the other.
+//! Detects two applications that have the same default project name because their directories have the same name.
+//! Without this check, `up` or `down` in one would stop the other.
 
 use std::path::Path;
 
@@ -9,10 +10,10 @@ use super::{ps, remote};
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// Refuses a project that is called after its directory while another one of that name runs.
+/// Fails if the project is named after its directory and a project of that name from another directory is running.
 pub async fn check(client: &mut Client, loaded: &Loaded) -> Result<()> {
     let (name, directory) = (loaded.name(), &loaded.project.directory);
-    // What was fetched from elsewhere has another directory with each version.
+    // A remote project has a different cache directory for each version.
     let is_fetched = remote::cache_path("").is_ok_and(|cache| directory.starts_with(cache));
     if !loaded.project.named_by_directory || is_fetched {
         return Ok(());
@@ -26,7 +27,8 @@ pub async fn check(client: &mut Client, loaded: &Loaded) -> Result<()> {
     }
 }
 
-/// The directory of the application that these containers are of, if it is another one. One that has moved has left no file behind.
+/// Returns the project directory of the running containers if it differs from `project_dir`. A project whose Compose
+/// file no longer exists counts as moved, not as a conflict.
 fn other<'a>(running: &'a [Container], own: &Path) -> Option<&'a str> {
     let own = own.canonicalize().ok()?;
     running.iter().find_map(|container| {

@@ -1,4 +1,4 @@
-//! `orca compose run`: one more container of a service, for one command.
+//! `orca compose run`: runs a command in a one-off container of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,89 +27,89 @@ use crate::terminal;
 /// Arguments of `orca compose run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run in the background and print the container's name
+    /// Run the container in the background and print its name
     #[arg(short, long)]
     detach: bool,
-    /// Remove the container when it ends
+    /// Automatically remove the container when it exits
     #[arg(long)]
     rm: bool,
-    /// Name of the container
+    /// Assign a name to the container
     #[arg(long)]
     name: Option<String>,
-    /// Replace the entrypoint by a command as a shell reads it; empty to clear it
+    /// Override the entrypoint (split into words as in a shell); an empty value clears it
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Set a variable
+    /// Set environment variables
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Read variables from a file
+    /// Set environment variables from a file
     #[arg(long, value_name = "FILE")]
     env_from_file: Vec<PathBuf>,
-    /// User and group
+    /// Run as the specified user and group
     #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
-    /// Working directory
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Label: KEY[=VALUE]
+    /// Add or override a label
     #[arg(short, long, alias = "labels", value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Mount a volume or a path
+    /// Mount a volume or a host path
     #[arg(short, long, alias = "volumes", value_name = "[SOURCE:]TARGET[:OPTIONS]")]
     volume: Vec<String>,
-    /// Publish a port
+    /// Publish a container's ports to the host
     #[arg(short, long, value_name = "PORT", conflicts_with = "service_ports")]
     publish: Vec<String>,
-    /// Publish the service's ports
+    /// Publish all of the service's ports to the host
     #[arg(short = 'P', long)]
     service_ports: bool,
-    /// Answer to the service's names on its networks
+    /// Use the service's network aliases in the networks that the container connects to
     #[arg(long)]
     use_aliases: bool,
-    /// Build the service's image before, even if it is here
+    /// Build the service's image before starting the container, even if it exists
     #[arg(long)]
     build: bool,
-    /// Do not show how builds come along
+    /// Suppress the build output
     #[arg(long)]
     quiet_build: bool,
-    /// Do not start what the service depends on
+    /// Don't start the services that this service depends on
     #[arg(long)]
     no_deps: bool,
-    /// Add a capability
+    /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_add: Vec<String>,
-    /// Drop a capability
+    /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// No terminal
+    /// Disable pseudo-TTY allocation
     #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
     no_tty: bool,
-    /// Allocate a terminal; so by default on a terminal
+    /// Allocate a pseudo-TTY (enabled by default when run from a terminal)
     #[arg(short, long, conflicts_with = "no_tty")]
     tty: bool,
-    /// Pass standard input on; so by default
+    /// Keep standard input open (enabled by default)
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: bool,
-    /// Pull images before: always, missing, never, or as each service's pull_policy says
+    /// Pull images before running: always, missing, never, or policy (use each service's pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
-    /// Do not show how pulls come along
+    /// Pull without printing progress information
     #[arg(long)]
     quiet_pull: bool,
-    /// Remove containers of services that the file no longer has
+    /// Remove containers for services not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
-    /// Say nothing of what is started
+    /// Suppress pull and build progress
     #[arg(short, long)]
     quiet: bool,
-    /// Service
+    /// Service name
     service: String,
     /// Command and its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// Runs one command in a container of its own.
+/// Runs a command in a one-off container.
 pub async fn run(host: &Host, project: &ProjectArgs, args: RunArgs) -> Result<()> {
     let loaded = project.load(std::slice::from_ref(&args.service))?;
     let making = making::Making::default();
@@ -118,7 +118,7 @@ pub async fn run(host: &Host, project: &ProjectArgs, args: RunArgs) -> Result<()
     };
     let service_asked = std::slice::from_ref(&args.service);
     let mut stack = loaded.provided(service_asked, args.no_deps, &[], host.dry_run, before).await?;
-    // As in Compose: they are for the service's own containers.
+    // As in Compose, `pre_start` steps do not run for one-off containers.
     stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
     let (service, contents) = service(&stack, &args.service)?;
     let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
@@ -157,10 +157,10 @@ pub async fn run(host: &Host, project: &ProjectArgs, args: RunArgs) -> Result<()
     }
 }
 
-/// How long a network that has just been declared may take to come to this node.
+/// How long to wait for a newly declared network to reach this node.
 const NETWORK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Makes the container. Its networks may still be on their way to the node.
+/// Creates the container, retrying while its networks have not reached the node yet.
 async fn create(client: &mut Client, request: &CreateContainerRequest) -> Result<CreateContainerReply> {
     let deadline = tokio::time::Instant::now() + NETWORK_PATIENCE;
     loop {
@@ -178,7 +178,8 @@ async fn create(client: &mut Client, request: &CreateContainerRequest) -> Result
     }
 }
 
-/// What the files of a service's secrets and configs hold: it has no task that managers would send them for.
+/// The data of a service's secrets and configs. The client sends it, because the managers send it only for tasks and a
+/// one-off container has no task.
 struct Contents {
     secrets: Vec<Vec<u8>>,
     configs: Vec<Vec<u8>>,
@@ -206,8 +207,8 @@ fn service(stack: &Stack, key: &str) -> Result<(ServiceSpec, Contents)> {
     Ok((service, Contents { secrets, configs }))
 }
 
-/// Starts what the service depends on; the service itself is declared with no container of its own if it is not there yet, so
-/// that its networks are.
+/// Starts the service's dependencies. If the service is not deployed yet, it is declared with zero replicas so that its
+/// networks are created.
 async fn make_ready(
     client: &mut Client,
     loaded: &Loaded,
@@ -255,7 +256,7 @@ async fn make_ready(
     making::meet(client, &mut progress, &stack.name, needs, since).await
 }
 
-/// Pulls and builds what is needed, or tells what would be.
+/// Pulls and builds the required images, or prints those steps in a dry run.
 async fn images(client: &mut Client, loaded: &Loaded, stack: &Stack, args: &RunArgs, dry_run: bool) -> Result<()> {
     let needed: BTreeSet<&str> = stack.services.iter().map(|service| service.key()).collect();
     if dry_run {
@@ -311,7 +312,7 @@ fn request(
     })
 }
 
-/// The service's networks; its names there only if asked for, and never its fixed address.
+/// Returns the service's networks without its static addresses. Its aliases are included only with `use_aliases`.
 fn network(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     let NetworkMode::Networks(attachments) = &service.network else { return service.network.clone() };
     let attachment = |attachment: &AttachmentSpec| {
@@ -325,7 +326,8 @@ fn network(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     NetworkMode::Networks(attachments.iter().map(attachment).collect())
 }
 
-/// What the service's containers are, but for what the flags say. Variables without a value have that of the project's `own`, as of `.env`.
+/// Applies the command-line overrides to the service's container spec. A variable given without a value is looked up in
+/// the project's environment, which includes `.env`.
 fn spec(args: &RunArgs, mut spec: ContainerSpec, own: &BTreeMap<String, String>, tty: bool) -> Result<ContainerSpec> {
     let own = |key: &str| own.get(key).cloned();
     let mut env = flags::env_files(&args.env_from_file)?;
@@ -346,7 +348,7 @@ fn spec(args: &RunArgs, mut spec: ContainerSpec, own: &BTreeMap<String, String>,
         let words = compose_spec::shell_words(command);
         let refuse = |reason| Error::Flag { flag: "--entrypoint", value: command.clone(), reason };
         spec.entrypoint = Some(words.map_err(refuse)?);
-        // As Docker: another entrypoint has nothing of the service's command.
+        // As in Docker, overriding the entrypoint discards the service's command.
         spec.command = (!args.command.is_empty()).then(|| args.command.clone());
     }
     let here = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;

@@ -1,4 +1,5 @@
-//! Services that get new containers though nothing of them has changed in the file: a build or a pull has given their image's name to another.
+//! Finds services that must be recreated although their definition is unchanged, because a build or pull moved their
+//! tag to a new image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +11,8 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::registry;
 
-/// The services of the project whose containers were made from another image than the one of that name now. One that is not here any more
-/// is no other.
+/// Returns the services whose containers use a different image than their image name now resolves to. Services whose
+/// image no longer exists locally are not included.
 pub async fn services(client: &mut Client, loaded: &Loaded) -> Result<BTreeSet<String>> {
     let containers = ps::containers(client, loaded.name(), &[], true).await?;
     let there: BTreeSet<&str> = containers.iter().map(ps::service).collect();
@@ -28,11 +29,12 @@ pub async fn services(client: &mut Client, loaded: &Loaded) -> Result<BTreeSet<S
     Ok(made_from_others(&containers, &meant))
 }
 
-/// `meant`: the ids of the services' images. Steps may have images of their own, and what `compose run` has left is of its time.
+/// Returns the services that have a container whose image differs from `current_ids`, the image ID of each service.
+/// Ignores `pre_start` steps, which may use other images, and one-off containers, which are never recreated.
 fn made_from_others(containers: &[Container], meant: &BTreeMap<&str, String>) -> BTreeSet<String> {
     let own = containers.iter().filter(|container| !ps::is_step(container) && !ps::is_one_off(container));
     let others = own.filter(|container| {
-        // One that has found no image yet takes the one of now.
+        // A container that has no image yet will use the current one.
         let is_made = !container.image_id.is_empty();
         is_made && meant.get(ps::service(container)).is_some_and(|id| container.image_id != *id)
     });

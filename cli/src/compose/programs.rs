@@ -1,5 +1,7 @@
-//! Programs beside Orca that provide services (`provider:`) and run models (`models:`), by Docker Compose's protocol: the program is run as
-//! `PROGRAM compose --project-name=NAME up|down|stop [--OPTION=VALUE]… SERVICE` and answers in JSON, one message a line.
+//! Runs the external programs that provide services (`provider:`) and run models (`models:`).
+//!
+//! This follows Docker Compose's protocol: the program is run as `PROGRAM compose --project-name=NAME up|down|stop
+//! [--OPTION=VALUE]… SERVICE` and writes one JSON message per line.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,10 +20,10 @@ use crate::docker_config;
 use crate::error::{Error, Result};
 use crate::output::table::printable;
 
-/// Longest message, and longest answer to a question, in bytes.
+/// The maximum size of a message from a provider, in bytes.
 const MESSAGE_MAX: u64 = 1 << 20;
 
-/// Where Docker keeps plug-ins of its command line for everybody.
+/// The system-wide directories for Docker CLI plugins.
 const PLUGINS: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
@@ -29,14 +31,14 @@ const PLUGINS: [&str; 4] = [
     "/usr/libexec/docker/cli-plugins",
 ];
 
-/// What a provider is to do.
+/// The action that a provider is asked to perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// Make the service be there.
+    /// Creates and starts the service.
     Up,
-    /// Remove it.
+    /// Removes the service.
     Down,
-    /// Let it rest.
+    /// Stops the service.
     Stop,
 }
 
@@ -50,16 +52,17 @@ impl Verb {
     }
 }
 
-/// Variables that a provider has set.
+/// The environment variables that a provider has set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Provided {
-    /// Dependents get them with the service's name before.
+    /// Variables that dependents receive with the service name as a prefix (`setenv`).
     prefixed: BTreeMap<String, String>,
-    /// Dependents get them as they are.
+    /// Variables that dependents receive unchanged (`rawsetenv`).
     raw: BTreeMap<String, String>,
 }
 
-/// The program of a kind: `orca-KIND` in PATH, Docker's plug-in `docker-KIND`, else KIND itself in PATH.
+/// Finds the executable for a provider type: `orca-KIND` in `PATH`, then the Docker plugin `docker-KIND`, then `KIND`
+/// in `PATH`.
 pub fn find(kind: &str) -> Option<PathBuf> {
     let is_name = kind.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) && kind != "compose";
     if kind.is_empty() || kind.starts_with('.') || !is_name {
@@ -78,7 +81,8 @@ pub fn find(kind: &str) -> Option<PathBuf> {
     candidates.into_iter().find(|path| is_program(path))
 }
 
-/// Such a program with the project's variables; it ends with who waits for it.
+/// Returns a command that runs `program` with the project's environment. The process is killed when its handle is
+/// dropped.
 pub fn command(program: &Path, project: &Project) -> Command {
     let mut command = Command::new(program);
     command.envs(&project.environment).kill_on_drop(true);
@@ -89,7 +93,7 @@ fn is_program(path: &Path) -> bool {
     rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok() && path.is_file()
 }
 
-/// Has a provider do something; what it sets comes back.
+/// Runs a provider action and returns the variables that the provider set.
 pub async fn run(project: &Project, provider: &Provider, verb: Verb) -> Result<Provided> {
     let failed = |reason: String| Error::NotConverged(format!("service {}: {reason}", provider.service));
     let kind = &provider.kind;
@@ -114,7 +118,8 @@ pub async fn run(project: &Project, provider: &Provider, verb: Verb) -> Result<P
     if status.success() { Ok(provided) } else { Err(failed(format!("its provider {kind:?} ended with {status}"))) }
 }
 
-/// Takes the program's messages until it closes its output. Its questions are answered beside, lest both wait for each other.
+/// Handles the provider's messages until it closes its output. Responses are written by a separate task to avoid a
+/// deadlock.
 async fn converse(
     project: &Project,
     provider: &Provider,
@@ -125,7 +130,7 @@ async fn converse(
     let mut stdin = stdin;
     let answering = tokio::spawn(async move {
         while let Some(answer) = pending.recv().await {
-            // One that does not read its answer sees the end of its input.
+            // The provider has closed its input, so stop sending responses.
             if stdin.write_all(answer.as_bytes()).await.is_err() {
                 return;
             }
@@ -157,7 +162,7 @@ async fn converse(
     result
 }
 
-/// A message: its type and its text.
+/// Parses a message into its type and text.
 fn message(line: &str) -> Result<(String, String), String> {
     let invalid = || format!("its provider said what makes no sense: {}", printable(line.trim()));
     let value: Value = serde_json::from_str(line).map_err(|_| invalid())?;
@@ -165,7 +170,7 @@ fn message(line: &str) -> Result<(String, String), String> {
     Ok((kind, value["message"].as_str().unwrap_or_default().to_owned()))
 }
 
-/// Takes one message; whether it asks for the service's configuration.
+/// Handles one message. Returns whether it requests the service's configuration.
 fn take((kind, text): (String, String), provider: &Provider, provided: &mut Provided) -> Result<bool, String> {
     let pair = || {
         let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -183,7 +188,7 @@ fn take((kind, text): (String, String), provider: &Provider, provided: &mut Prov
     Ok(false)
 }
 
-/// What a program says of itself; an empty object if nothing.
+/// Returns the output of the provider's `compose metadata` command, or an empty object if it has none.
 async fn metadata(program: &Path, project: &Project) -> Value {
     let mut command = command(program, project);
     command.args(["compose", "metadata"]).stdin(Stdio::null()).stderr(Stdio::null());
@@ -192,7 +197,8 @@ async fn metadata(program: &Path, project: &Project) -> Value {
     serde_json::from_slice(&text).ok().filter(Value::is_object).unwrap_or_else(|| Value::Object(Default::default()))
 }
 
-/// `--OPTION=VALUE`: those that the program says it knows, or all if it says nothing.
+/// Formats the options that the provider's metadata lists as `--OPTION=VALUE`. Without metadata, all options are
+/// passed.
 fn options(provider: &Provider, metadata: &Value, verb: Verb) -> Result<Vec<String>, String> {
     let silent = ["description", "up", "down"].iter().all(|key| metadata.get(key).is_none());
     let known = metadata[verb.word()]["parameters"].as_array().cloned().unwrap_or_default();
@@ -208,16 +214,16 @@ fn options(provider: &Provider, metadata: &Value, verb: Verb) -> Result<Vec<Stri
     Ok(given.flat_map(|(key, values)| values.iter().map(move |value| format!("--{key}={value}"))).collect())
 }
 
-/// The providers among these services, or all of the project's; and those services that are none.
+/// Splits the given services, or all services if none are given, into provider services and container services.
 pub fn split(project: &ProjectArgs, services: &[String]) -> Result<Split> {
     let others = || services.to_vec();
-    // Without a file nobody knows of any.
+    // Without a Compose file, no providers are known.
     let Ok(loaded) = project.load_all_profiles() else {
         return Ok(Split { found: None, others: others(), only: false });
     };
     let named = |provider: &Provider| services.is_empty() || services.contains(&provider.service);
     let providers: Vec<Provider> = loaded.providers()?.into_iter().filter(named).collect();
-    // Stopping a provided service runs the program that the file names.
+    // Stopping a provider service runs the program that the file names, so remote files need confirmation.
     if !providers.is_empty() {
         loaded.confirm()?;
     }
@@ -227,18 +233,19 @@ pub fn split(project: &ProjectArgs, services: &[String]) -> Result<Split> {
     Ok(Split { found: Some((loaded, providers)), others, only })
 }
 
-/// Services, providers apart.
+/// A selection of services, split into provider services and container services.
 #[derive(Debug)]
 pub struct Split {
     found: Option<(Loaded, Vec<Provider>)>,
-    /// Those that have containers; empty for all.
+    /// The selected services that have containers. Empty means all, unless only providers were named.
     pub others: Vec<String>,
-    /// Only providers were named.
+    /// Whether only provider services were named.
     pub only: bool,
 }
 
 impl Split {
-    /// Has the providers that depend on containers end before those do, once nothing that depends on them runs.
+    /// Stops or removes the providers that depend on containers, while those containers still run. Each provider's
+    /// dependents are stopped first.
     pub async fn end_early(&mut self, client: &mut Client, verb: Verb) -> Result<()> {
         let Some((loaded, providers)) = &mut self.found else { return Ok(()) };
         let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.needs.is_empty());
@@ -251,7 +258,7 @@ impl Split {
         Ok(())
     }
 
-    /// Has the providers end, dependents first; or tells of it.
+    /// Stops or removes the remaining providers, dependents first. With `dry_run`, only prints the steps.
     pub async fn end(&self, verb: Verb, dry_run: bool) -> Result<()> {
         let Some((loaded, providers)) = &self.found else { return Ok(()) };
         for provider in providers.iter().rev() {
@@ -266,7 +273,7 @@ impl Split {
     }
 }
 
-/// Gives what a provider has set to the services that depend on it.
+/// Adds a provider's variables to the environment of the services that depend on it.
 pub fn hand_out(project: &Project, provider: &Provider, provided: &Provided, variables: &mut Variables) {
     let prefix = provider.service.to_uppercase();
     for dependent in compose_spec::dependents(project, &provider.service) {

@@ -1,4 +1,4 @@
-//! Which project a command is about, and its Compose files.
+//! Selects the project that a command operates on, and loads its Compose files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -17,41 +17,41 @@ use crate::client::Host;
 use crate::error::{Error, Result};
 use crate::output::manner::{self, MannerArgs};
 
-/// Largest Compose file, secret or config that is read, in bytes.
+/// The maximum size of a Compose file, secret or config, in bytes.
 const FILE_MAX: u64 = 16 << 20;
 
-/// The flags that choose a project.
+/// The flags that select a project.
 #[derive(Debug, Clone, Args)]
 pub struct ProjectArgs {
-    /// Compose file; - for standard input
+    /// Compose configuration file, or - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: Vec<PathBuf>,
-    /// Name of the project
+    /// Project name
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
-    /// Enable a profile
+    /// Specify a profile to enable
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-    /// File with variables, instead of .env
+    /// Specify an environment file to use instead of .env
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
-    /// What relative paths are relative to
+    /// Base directory for relative paths (default: the directory of the first Compose file)
     #[arg(long, alias = "workdir", value_name = "DIR")]
     project_directory: Option<PathBuf>,
-    /// Tell what would be done, and do nothing
+    /// Show what would be done without making changes
     #[arg(long, global = true)]
     dry_run: bool,
-    /// Also resources that no service uses
+    /// Include all resources, even those not used by services
     #[arg(long)]
     all_resources: bool,
-    /// Make names as Compose V1 made them: project_service_1
+    /// Generate names as Compose V1 did, such as project_service_1
     #[arg(long)]
     compatibility: bool,
     #[command(flatten)]
     manner: MannerArgs,
 }
 
-/// The file system of this machine.
+/// Gives the Compose loader access to the local filesystem.
 #[derive(Debug)]
 pub struct Disk;
 
@@ -77,7 +77,7 @@ impl Files for Disk {
 
     fn resolved(&self, path: &Path) -> Option<PathBuf> {
         let is_link = |part: &&Path| part.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
-        // As in the reference: up to the first link, and what is beyond it as it stands.
+        // As in the reference implementation, resolve only the first symlink and keep the rest of the path unchanged.
         let link = path.ancestors().collect::<Vec<_>>().into_iter().rev().find(is_link)?;
         Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?))
     }
@@ -92,50 +92,51 @@ impl Files for Disk {
     }
 }
 
-/// A project that has been read.
+/// A project loaded from its Compose files.
 #[derive(Debug)]
 pub struct Loaded {
-    /// In canonical form.
+    /// The project in canonical form.
     pub project: Project,
-    /// What no service uses is wanted, too.
+    /// Whether to include resources that no service uses.
     pub all_resources: bool,
     inputs: Inputs,
 }
 
-/// How much of a project to read.
+/// Options that control which parts of a project are loaded and how they are processed.
 #[derive(Debug, Clone, Default)]
 pub struct Reading {
-    /// Only these services and what they depend on.
+    /// The services to load, along with their dependencies. Empty means all.
     pub services: Vec<String>,
-    /// Without what they depend on.
+    /// Whether to omit the dependencies of `services`.
     pub no_deps: bool,
-    /// Without checking that references lead somewhere.
+    /// Whether to skip checking that referenced resources exist.
     pub no_consistency: bool,
-    /// Every profile.
+    /// Whether to enable every profile.
     pub all_profiles: bool,
-    /// Without defaults and names.
+    /// Whether to skip adding defaults and generated names.
     pub no_normalize: bool,
-    /// With relative paths as they are.
+    /// Whether to leave relative paths unresolved.
     pub no_path_resolution: bool,
-    /// With `env_file` as it is.
+    /// Whether to leave `env_file` entries unresolved.
     pub no_env_resolution: bool,
-    /// The command runs, builds and sends nothing from the files, so remote files need no confirmation.
+    /// Whether the command only inspects the files. Such a command runs, builds and sends nothing, so remote files need
+    /// no confirmation.
     pub inspect_only: bool,
 }
 
 impl ProjectArgs {
-    /// The daemon as this command may use it.
+    /// Returns `host` with this command's `--dry-run` flag applied.
     pub fn host(&self, host: &Host) -> Host {
         Host { dry_run: host.dry_run || self.dry_run, ..host.clone() }
     }
 
-    /// Chooses how this command shows what it does.
+    /// Configures output for this process from the output flags and the project's environment.
     pub fn choose_manner(&self) -> Result<()> {
         self.manner.choose(&self.environment())
     }
 
-    /// The variables of the process and of env files. What is wrong with the files is told where the project is read; those from elsewhere
-    /// are not fetched for this.
+    /// Returns the variables of the process and the env files. Errors are ignored here and reported when the project is
+    /// loaded. Remote files are not fetched: with one, the result is empty.
     fn environment(&self) -> BTreeMap<String, String> {
         let is_elsewhere = |path: &PathBuf| path.to_str().is_some_and(compose_spec::publish::is_remote);
         if self.file.iter().any(is_elsewhere) {
@@ -145,17 +146,17 @@ impl ProjectArgs {
         options.and_then(|options| compose_spec::environment_of(&options, &Disk).ok()).unwrap_or_default()
     }
 
-    /// The same files as another project.
+    /// Returns a copy with a different project name.
     pub fn named(&self, name: &str) -> Self {
         Self { project_name: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// Files that have no name yet.
+    /// Selects the given Compose files, without setting a project name.
     pub fn of_files(file: Vec<PathBuf>) -> Self {
         Self { project_name: None, ..Self::of_stack(file, "") }
     }
 
-    /// The project of a stack.
+    /// Selects the given Compose files, with the stack name as the project name.
     pub fn of_stack(file: Vec<PathBuf>, name: &str) -> Self {
         let (profile, env_file, project_directory) = (Vec::new(), Vec::new(), None);
         let (project_name, dry_run) = (Some(name.to_owned()), false);
@@ -163,17 +164,17 @@ impl ProjectArgs {
         Self { file, project_name, profile, env_file, project_directory, dry_run, all_resources, compatibility, manner }
     }
 
-    /// Reads the project; what it warns of goes to standard error.
+    /// Loads the given services of the project and prints any warnings to standard error.
     pub fn load(&self, services: &[String]) -> Result<Loaded> {
         self.read(Reading { services: services.to_vec(), ..Reading::default() })
     }
 
-    /// Reads the project as if every profile were active, to know all of its services.
+    /// Loads the project with every profile enabled, to find all of its services.
     pub fn load_all_profiles(&self) -> Result<Loaded> {
         self.read(Reading { all_profiles: true, no_consistency: true, inspect_only: true, ..Reading::default() })
     }
 
-    /// Reads the project, and asks the user to confirm its remote files unless it is only inspected.
+    /// Loads the project, and asks the user to confirm its remote files unless it is only inspected.
     pub fn read(&self, reading: Reading) -> Result<Loaded> {
         let inspect_only = reading.inspect_only;
         let options = LoadOptions { stdin: self.stdin()?, ..self.options(reading)? };
@@ -188,7 +189,7 @@ impl ProjectArgs {
         Ok(loaded)
     }
 
-    /// Reads the project as it is before its variables have values; what it warns of goes to standard error.
+    /// Loads the project without interpolating variables, and prints any warnings to standard error.
     pub fn template(&self, reading: Reading) -> Result<compose_spec::Model> {
         let options = LoadOptions { stdin: self.stdin()?, ..self.options(reading)? };
         let model = compose_spec::load_model(&options, &Disk).map_err(|errors| Error::Compose(errors.to_string()))?;
@@ -196,7 +197,7 @@ impl ProjectArgs {
         Ok(model)
     }
 
-    /// The file on standard input, if one is there.
+    /// Returns the Compose file from standard input, if `-f -` was given.
     fn stdin(&self) -> Result<Option<Vec<u8>>> {
         self.file.iter().any(|path| path.as_os_str() == "-").then(read_stdin).transpose()
     }
@@ -231,13 +232,13 @@ impl ProjectArgs {
         })
     }
 
-    /// The name that is known without any file.
+    /// Returns the project name from `-p` or `COMPOSE_PROJECT_NAME`, without reading any file.
     fn given_name(&self) -> Option<String> {
         let given = self.project_name.clone().or_else(|| std::env::var("COMPOSE_PROJECT_NAME").ok());
         given.filter(|name| !name.is_empty())
     }
 
-    /// The project's name: as given, else as its files have it.
+    /// Returns the explicitly given project name, or else the name from the Compose files.
     pub fn name(&self) -> Result<String> {
         match self.given_name() {
             Some(name) => Ok(name),
@@ -245,7 +246,8 @@ impl ProjectArgs {
         }
     }
 
-    /// Leaves the containers of services that the Compose file has; all of them if there is no file.
+    /// Retains only the containers of services that the Compose file defines. Retains all containers if there is no
+    /// file.
     pub fn keep_declared(&self, containers: &mut Vec<Container>) -> Result<()> {
         if self.has_file()? {
             let known = self.load_all_profiles()?.all_services();
@@ -254,7 +256,7 @@ impl ProjectArgs {
         Ok(())
     }
 
-    /// Gives variables that are named alone the value that the project has for them, as from `.env`.
+    /// Expands each bare `KEY` to `KEY=VALUE` using the project's environment, including `.env`.
     pub fn resolve(&self, items: &mut [String]) -> Result<()> {
         let mut alone = items.iter_mut().filter(|item| !item.contains('=')).peekable();
         if alone.peek().is_none() || !self.has_file()? {
@@ -269,7 +271,7 @@ impl ProjectArgs {
         Ok(())
     }
 
-    /// Refuses services that the Compose file does not have; without a file nobody knows.
+    /// Fails if any of the services is not defined in the Compose file. Succeeds if there is no file to check against.
     pub fn demand<'a>(&self, names: impl Iterator<Item = &'a String>) -> Result<()> {
         let names: Vec<&String> = names.collect();
         if names.is_empty() || !self.has_file()? {
@@ -282,7 +284,8 @@ impl ProjectArgs {
         }
     }
 
-    /// Whether there is a Compose file to read; with `-p` or `COMPOSE_PROJECT_NAME` alone there need not be.
+    /// Returns whether there is a Compose file to load. The file is optional if the project is selected only by `-p` or
+    /// `COMPOSE_PROJECT_NAME`.
     pub fn has_file(&self) -> Result<bool> {
         match self.load_all_profiles() {
             Ok(_) => Ok(true),
@@ -292,7 +295,7 @@ impl ProjectArgs {
     }
 }
 
-/// Each warning once, however often a command reads the files.
+/// Prints each distinct warning only once, even if a command loads the files several times.
 fn tell(warnings: impl Iterator<Item = impl ToString>) {
     static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
@@ -303,7 +306,7 @@ fn tell(warnings: impl Iterator<Item = impl ToString>) {
     }
 }
 
-/// Standard input, which can be read once, however often a command reads the files.
+/// Reads standard input and caches it, because a command may load the files several times.
 fn read_stdin() -> Result<Vec<u8>> {
     static READ: Mutex<Option<Vec<u8>>> = Mutex::new(None);
     let mut known = READ.lock().unwrap_or_else(PoisonError::into_inner);
@@ -321,17 +324,16 @@ fn read_stdin() -> Result<Vec<u8>> {
 }
 
 impl Loaded {
-    /// Asks the user to confirm what the project wants, if it has remote files.
+    /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
     pub fn confirm(&self) -> Result<()> {
         consent::confirm(&self.project, &self.inputs)
     }
 
-    /// The project's name.
     pub fn name(&self) -> &str {
         &self.project.name
     }
 
-    /// The keys of services with `attach: false`.
+    /// Returns the keys of the services with `attach: false`.
     pub fn silent_services(&self) -> BTreeSet<String> {
         let is_silent = |service: &compose_spec::Service<'_>| {
             service.node.get("attach").and_then(compose_spec::node::Node::as_bool) == Some(false)
@@ -339,7 +341,8 @@ impl Loaded {
         self.project.services().filter(is_silent).map(|service| service.name.to_owned()).collect()
     }
 
-    /// The keys of services whose number of replicas is theirs who scale them: `x-orca-replicas: keep`.
+    /// Returns the keys of the services with `x-orca-replicas: keep`, whose replica count is managed outside the
+    /// Compose file.
     pub fn kept_replicas(&self) -> Result<Vec<String>> {
         let mut kept = Vec::new();
         for service in self.project.services() {
@@ -355,7 +358,7 @@ impl Loaded {
         Ok(kept)
     }
 
-    /// Whether the file says when containers of a service are started again.
+    /// Returns whether the Compose file sets `restart` or `deploy.restart_policy` for a service.
     pub fn says_restart(&self, key: &str) -> bool {
         let service = self.project.services().find(|service| service.name == key);
         service.is_some_and(|service| {
@@ -364,18 +367,18 @@ impl Loaded {
         })
     }
 
-    /// The keys of all its services, disabled ones too.
+    /// Returns the keys of all services, including those disabled by profiles.
     pub fn all_services(&self) -> BTreeSet<String> {
         self.project.all_services().map(|service| service.name.to_owned()).collect()
     }
 
-    /// How the image of a service is made; `None` if it isn't made here.
+    /// Returns the build definition of a service, or `None` if it has no `build` section.
     pub fn build(&self, service: &str) -> Result<Option<compose_spec::Build>> {
         let Some(service) = self.project.any_service(service) else { return Ok(None) };
         compose_spec::build(&self.project, service, &Disk).map_err(|errors| Error::Compose(errors.to_string()))
     }
 
-    /// The volumes that no service uses, by name, if those are wanted.
+    /// Returns the names and specs of the volumes that no service uses. The result is empty without `--all-resources`.
     pub fn unused_volumes(&self) -> Result<Vec<(String, VolumeSpec)>> {
         if !self.all_resources {
             return Ok(Vec::new());
@@ -391,19 +394,21 @@ impl Loaded {
         }
     }
 
-    /// The project in the words of the model: these services, with what they depend on. What programs provide they get from
-    /// [`provided`](Self::provided).
+    /// Translates the given services and their dependencies into a [`Stack`], without the variables from providers and
+    /// models.
     pub fn stack(&self, services: &[String], no_deps: bool, scale: &[(String, u32)]) -> Result<Stack> {
         self.translate(&options(services, no_deps, scale))
     }
 
-    /// The project for a cluster, on which tasks give way one after the other.
+    /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
     pub fn cluster_stack(&self) -> Result<Stack> {
         self.translate(&TranslateOptions { rolls: true, ..options(&[], false, &[]) })
     }
 
-    /// The same, once the programs that provide services and run models have done their part. Before one that depends on containers
-    /// `before` is called with the part of the project that it needs. A dry run only tells of them.
+    /// Like [`stack`](Self::stack), but first runs the providers and the model runner and adds their variables.
+    ///
+    /// Before running a provider that depends on containers, calls `before` with the part of the project that the
+    /// provider needs. A dry run only prints these steps.
     pub async fn provided(
         &self,
         services: &[String],
@@ -413,7 +418,7 @@ impl Loaded {
         mut before: impl AsyncFnMut(Stack, &compose_spec::Provider) -> Result<()>,
     ) -> Result<Stack> {
         let mut options = options(services, no_deps, scale);
-        // Nothing is begun for a file that is refused.
+        // Translate first, so that no provider runs for an invalid file.
         let stack = self.translate(&options)?;
         let providers = compose_spec::providers(&self.project, &options);
         let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
@@ -430,7 +435,7 @@ impl Loaded {
                 let services = provider.needs.iter().map(|(service, _)| service.clone()).collect();
                 let mut needed = TranslateOptions { services, scale: Default::default(), ..options.clone() };
                 let part = self.translate(&needed)?;
-                // Of the numbers of containers only those of this part.
+                // Keep only the `--scale` values of services in this part.
                 let is_there = |key: &String| part.services.iter().any(|service| service.key() == key);
                 let scale = options.scale.iter().filter(|(key, _)| is_there(key));
                 needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();
@@ -442,7 +447,7 @@ impl Loaded {
         self.translate(&options)
     }
 
-    /// The provided services.
+    /// Returns the services that have a `provider`.
     pub fn providers(&self) -> Result<Vec<compose_spec::Provider>> {
         let providers = compose_spec::providers(&self.project, &TranslateOptions::default());
         providers.map_err(|errors| Error::Compose(errors.to_string()))

@@ -19,35 +19,35 @@ use template::Value;
 /// Arguments of `orca compose ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Also containers that do not run
+    /// Show all containers, including stopped ones
     #[arg(short, long)]
     all: bool,
-    /// Only containers that fit: status=STATE
+    /// Filter containers by a property: status=STATE
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only containers in this state
+    /// Filter containers by status
     #[arg(long, value_name = "STATE")]
     status: Vec<String>,
-    /// Also containers of services that the file does not have; so by default
+    /// Include containers of services not defined in the Compose file (enabled by default)
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     orphans: bool,
-    /// Only ids
+    /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only the services' names
+    /// Only display service names
     #[arg(long)]
     services: bool,
-    /// Do not shorten
+    /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format the output: table, json, a Go template, or "table TEMPLATE" to include headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Services; none means all
+    /// Services to list (default: all)
     only: Vec<String>,
 }
 
-/// The label that tells containers of `compose run`.
+/// The label that marks containers created by `compose run`.
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 
 const STATES: &[&str] = &["paused", "restarting", "removing", "running", "dead", "created", "exited"];
@@ -58,7 +58,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("ID", "CONTAINER ID"), ("RunningFor", "CREATED")],
 };
 
-/// Lists a project's containers by name.
+/// Lists a project's containers, sorted by name.
 pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> {
     let mut filters = Filters::parse(&args.filter, &["status"])?;
     for status in &args.status {
@@ -95,7 +95,10 @@ pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> 
     LISTING.print(&format, &containers.iter().map(row).collect::<Vec<_>>())
 }
 
-/// The same of services that a user has named: one without containers is fine, one that is not in the Compose file is not.
+/// Returns the containers of the named services, sorted by name.
+///
+/// # Errors
+/// Fails if a named service has no containers and is not in the Compose file.
 pub async fn of_services(
     client: &mut Client,
     project: &ProjectArgs,
@@ -108,7 +111,11 @@ pub async fn of_services(
     Ok(found)
 }
 
-/// The containers of one service by number, or the one of that number; those of `compose run` come last.
+/// Returns a service's containers sorted by index, with one-off containers last. A non-zero `index` selects only that
+/// container.
+///
+/// # Errors
+/// Fails if no container matches.
 pub async fn of_service(
     client: &mut Client,
     project: &ProjectArgs,
@@ -130,7 +137,7 @@ pub async fn of_service(
     Ok(found)
 }
 
-/// The containers of a project, or of some of its services, by name.
+/// Returns the containers of a project, or only of the services in `only`, sorted by name.
 pub async fn containers(client: &mut Client, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
     let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
     let mut containers =
@@ -140,22 +147,22 @@ pub async fn containers(client: &mut Client, project: &str, only: &[String], all
     Ok(containers)
 }
 
-/// Which container of its service it is; 0 for one of `compose run`.
+/// Returns the container's index within its service, or 0 for a one-off container.
 pub fn number(container: &Container) -> u32 {
     container.task.as_ref().map_or(0, |task| task.slot)
 }
 
-/// Whether a container is of `compose run`.
+/// Returns whether a container was created by `compose run`.
 pub fn is_one_off(container: &Container) -> bool {
     container.labels.get(ONE_OFF).is_some_and(|value| value == "True")
 }
 
-/// Whether a container is a step of its service's `pre_start`.
+/// Returns whether a container runs a `pre_start` step.
 pub fn is_step(container: &Container) -> bool {
     container.labels.contains_key("com.docker.compose.hook")
 }
 
-/// The service that a container is of.
+/// Returns the name of the Compose service that a container belongs to.
 pub fn service(container: &Container) -> &str {
     container.labels.get("com.docker.compose.service").map_or("", String::as_str)
 }

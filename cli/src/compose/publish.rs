@@ -1,4 +1,4 @@
-//! `orca compose publish`: the application's files as an artifact of a registry, for `-f oci://…`.
+//! `orca compose publish`: pushes the application's files to a registry as an OCI artifact, for use with `-f oci://…`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
@@ -20,51 +20,51 @@ use crate::client::Host;
 use crate::error::{Error, Result};
 use crate::{clock, registry, terminal};
 
-/// Largest file that is published, in bytes.
+/// The maximum size of a published file, in bytes.
 const FILE_MAX: u64 = 4 << 20;
-/// The annotation with who wrote it.
+/// The annotation that records the version of the publishing tool.
 const VERSION: &str = "com.docker.compose.version";
-/// The most suspicious lines that are shown.
+/// The maximum number of suspected secrets to list.
 const SHOWN: usize = 20;
 
 /// Arguments of `orca compose publish`.
 #[derive(Debug, Args)]
 pub struct PublishArgs {
-    /// Copy the images of the services along, with all of their platforms
+    /// Also publish the service images, with all of their platforms
     #[arg(long)]
     app: bool,
-    /// How the artifact says what it is: 1.1, or 1.0 for older registries; by default what the registry takes
+    /// OCI artifact specification version: 1.1, or 1.0 for older registries (default: detected automatically)
     #[arg(long, value_name = "VERSION", value_parser = ["1.0", "1.1"])]
     oci_version: Option<String>,
-    /// Publish with the digests that the images have now
+    /// Pin image tags to digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// Publish variables and files of variables, too
+    /// Include environment variables and env files in the published artifact
     #[arg(long)]
     with_env: bool,
-    /// Answer every question with yes
+    /// Assume "yes" as the answer to all prompts
     #[arg(short, long)]
     yes: bool,
-    /// REPOSITORY[:TAG]
+    /// Repository to publish to, as REPOSITORY[:TAG]
     repository: String,
 }
 
-/// A file on its way.
+/// A Compose file to publish.
 struct Source {
     path: PathBuf,
-    /// What its relative paths are relative to.
+    /// The base directory for the file's relative paths.
     base: PathBuf,
     text: String,
     contents: Contents,
-    /// The name under which others extend it.
+    /// The published name by which `extends` refers to the file, or `None` for a top-level file.
     extended_as: Option<String>,
 }
 
-/// What is published.
+/// The files to publish.
 #[derive(Default)]
 struct Bundle {
     sources: Vec<Source>,
-    /// Files of variables: their names there by their paths here.
+    /// Maps the local path of each env file to its published name.
     env_files: BTreeMap<PathBuf, String>,
 }
 
@@ -100,11 +100,11 @@ pub async fn publish(host: &Host, project: &ProjectArgs, args: PublishArgs) -> R
     }
     let registries = registry::direct(Vec::new());
     let to = Place { reference, credentials };
-    // First, so that an application without its images is not published.
+    // Copy the images first, so that the application is never published without them.
     let images = if args.app { copy_images(&registries, &loaded, &to).await? } else { Vec::new() };
     let Place { reference, credentials } = &to;
     let pushed = match registries.push_artifact(reference, credentials.as_ref(), &artifact).await {
-        // A registry that does not know artifacts refuses the manifest.
+        // A registry that does not support OCI 1.1 artifacts rejects the manifest.
         Err(error) if args.oci_version.is_none() && error.is_refusal() => {
             artifact.typed = Typed::Config(EMPTY_CONFIG);
             registries.push_artifact(reference, credentials.as_ref(), &artifact).await?
@@ -133,7 +133,7 @@ async fn copy_images(registries: &Registries, loaded: &Loaded, to: &Place) -> Re
     Ok(manifests)
 }
 
-/// Puts an index there that refers to the application and holds its images.
+/// Pushes an index that lists the images and has the application as its subject.
 async fn put_index(
     registries: &Registries,
     manifests: &[Descriptor],
@@ -155,7 +155,7 @@ async fn put_index(
 }
 
 impl Bundle {
-    /// The application's files, and those that they lead to.
+    /// Collects the project's Compose files and the files that they refer to through `extends` and `env_file`.
     fn of(loaded: &Loaded) -> Result<Self> {
         let directory = &loaded.project.directory;
         let mut bundle = Self::default();
@@ -168,7 +168,7 @@ impl Bundle {
             let source = Source::read(path, base, extended_as)?;
             for named in &source.contents.extends {
                 let path = source.base.join(&named.path);
-                // What an extended file says is relative to its own directory.
+                // Paths in an extended file are relative to that file's directory.
                 let own = path.parent().unwrap_or(Path::new("/")).to_owned();
                 let name = hashed(&path, "yaml");
                 todo.push_back((path, own, Some(name)));
@@ -182,7 +182,7 @@ impl Bundle {
         Ok(bundle)
     }
 
-    /// The documents of the artifact: the application's own files first, in their order.
+    /// Returns the artifact's layers, starting with the top-level Compose files in order.
     fn parts(&self, with_env: bool) -> Result<Vec<Part>> {
         let mut parts = Vec::new();
         for source in &self.sources {
@@ -201,7 +201,7 @@ impl Bundle {
             parts.push(part);
         }
         for (path, name) in self.env_files.iter().filter(|_| with_env) {
-            // One that need not be there may be missing.
+            // An optional env file may be missing.
             if let Some(content) = read(path)? {
                 let annotations = [(ENV_FILE_NAME, name.as_str()), (VERSION, env!("CARGO_PKG_VERSION"))];
                 parts.push(Part { media_type: ENV_FILE.into(), annotations: owned(annotations), content });
@@ -242,13 +242,13 @@ impl Source {
                 instead: "write the name without variables".into(),
             });
         }
-        // YAML is UTF-8: it was read as such.
+        // The file was already parsed as YAML, so it is valid UTF-8.
         let text = String::from_utf8_lossy(&bytes).into_owned();
         Ok(Self { path, base, text, contents, extended_as })
     }
 }
 
-/// The name under which a file goes along, which tells nothing of this machine.
+/// Returns the published name of a file: a hash of its path, so that local paths are not disclosed.
 fn hashed(path: &Path, ending: &str) -> String {
     format!("{}.{ending}", Digest::of(path.as_os_str().as_encoded_bytes()).hex())
 }
@@ -276,7 +276,8 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// Services that nobody else could run: they have no image's name.
+/// Fails if a service has a `build` section but no `image` name, because users of the published project could not run
+/// it.
 fn only_built(loaded: &Loaded) -> Result<()> {
     let services = loaded.project.services().filter(|service| service.image().is_none());
     let built = services.filter(|service| service.node.get("build").is_some());
@@ -290,7 +291,11 @@ fn only_built(loaded: &Loaded) -> Result<()> {
     )))
 }
 
-/// Whether all that is in the files may be seen by everybody, as their author says.
+/// Asks the user to confirm publishing variables, bind mount paths and suspected secrets. Returns `false` if the user
+/// declines.
+///
+/// # Errors
+/// Fails if the files set variables and `--with-env` was not given.
 fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> {
     let variables = variables(bundle);
     if !args.with_env && !variables.is_empty() {

@@ -1,4 +1,4 @@
-//! `orca compose pull`, and the pulls that `up` begins with.
+//! `orca compose pull`, and the implicit pulls of `up`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,46 +18,46 @@ use crate::error::{Error, Result};
 use crate::output::manner;
 use crate::registry::{self, Bars};
 
-/// News that wait to be shown.
+/// The number of progress events that can be queued for display.
 const AHEAD: usize = 64;
 
 /// Arguments of `orca compose pull`.
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// Leave out images that can be built
+    /// Ignore images that can be built
     #[arg(long)]
     ignore_buildable: bool,
-    /// Pull what can be pulled, and warn of the rest
+    /// Pull what is available, and only warn about images that fail
     #[arg(long)]
     ignore_pull_failures: bool,
-    /// Also the services that these depend on
+    /// Also pull services declared as dependencies
     #[arg(long)]
     include_deps: bool,
-    /// missing: only what the node doesn't have; always
+    /// Apply a pull policy: missing (only images that the node doesn't have) or always
     #[arg(long, value_name = "POLICY", value_parser = ["missing", "always"])]
     policy: Option<String>,
-    /// Do not show how pulls come along
+    /// Pull without printing progress information
     #[arg(short, long)]
     quiet: bool,
-    /// Services; none means all
+    /// Services to pull (default: all)
     services: Vec<String>,
 }
 
-/// `--pull` of `up`.
+/// The values of the `--pull` flag of `up`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum PullFlag {
-    /// Before every use
+    /// Always pull the image
     Always,
-    /// When the node doesn't have it
+    /// Pull the image only if the node doesn't have it
     Missing,
-    /// Never
+    /// Never pull the image
     Never,
-    /// As each service's pull_policy says
+    /// Use each service's pull_policy
     #[default]
     Policy,
 }
 
-/// When an image is to be pulled.
+/// The condition under which an image is pulled, ordered from least to most frequent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum When {
     Never,
@@ -67,7 +67,7 @@ enum When {
 }
 
 impl When {
-    /// Reads `pull_policy`, which the loader has checked.
+    /// Parses a `pull_policy` value that the loader has already validated.
     fn parse(text: Option<&str>, refresh_after: Option<&str>) -> Self {
         const DAY: u64 = 24 * 60 * 60;
         match text {
@@ -81,7 +81,7 @@ impl When {
         }
     }
 
-    /// Whether an image that came at `came`, if it is here, is to be pulled.
+    /// Returns whether the image must be pulled. `pulled_at` is when it was last pulled, or `None` if it is missing.
     fn is_due(self, came: Option<Timestamp>, now: Timestamp) -> bool {
         match (self, came) {
             (Self::Always, _) => true,
@@ -93,7 +93,7 @@ impl When {
     }
 }
 
-/// `1w2d12h30m10s`, or part of it.
+/// Parses a period such as `1w2d12h30m10s`, in which every unit is optional.
 fn period(text: &str) -> Option<Duration> {
     let mut seconds: u64 = 0;
     let mut rest = text;
@@ -113,10 +113,10 @@ fn period(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::from_secs(seconds))
 }
 
-/// An image that services need.
+/// An image that one or more services require.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Need {
-    /// The first of them.
+    /// The first service that requires the image.
     service: String,
     image: String,
     platform: Option<String>,
@@ -124,7 +124,7 @@ struct Need {
 }
 
 impl PullFlag {
-    /// When `up` pulls the images of a service.
+    /// Returns the pull policy that `up` applies to a service.
     fn when(self, service: &Service<'_>) -> When {
         match self {
             Self::Always => When::Always,
@@ -136,7 +136,8 @@ impl PullFlag {
     }
 }
 
-/// When `pull` does: whatever is here already, but for what the service's policy spares.
+/// Returns the pull policy that `compose pull` applies to a service. Existing images are pulled again unless `policy`
+/// or the service's `pull_policy` prevents it.
 fn when(policy: Option<&str>, service: &Service<'_>) -> When {
     match policy.or(service.text("pull_policy")) {
         Some("missing" | "if_not_present") => When::Missing,
@@ -145,8 +146,8 @@ fn when(policy: Option<&str>, service: &Service<'_>) -> When {
     }
 }
 
-/// What these services need, each image once, as often as the most eager of them wants; not the images of their own that are
-/// to be built here, unless `built` are wanted too.
+/// Returns the distinct images that these services require, each with the most frequent policy among them. The images
+/// of services with a `build` section are included only if `built` is set.
 fn needs(loaded: &Loaded, keys: &BTreeSet<&str>, wants: impl Fn(&Service<'_>) -> When, built: bool) -> Vec<Need> {
     let mut needs: Vec<Need> = Vec::new();
     for service in loaded.project.services().filter(|service| keys.contains(service.name)) {
@@ -154,7 +155,7 @@ fn needs(loaded: &Loaded, keys: &BTreeSet<&str>, wants: impl Fn(&Service<'_>) ->
         let own = service.image().filter(|_| built || !is_built).map(str::to_owned);
         let when = wants(&service);
         let platform = service.text("platform").map(str::to_owned);
-        // Those whose files it mounts are only to be here.
+        // Images that are mounted as volumes are pulled only if they are missing.
         let mounted = mounted_images(&service).into_iter().map(|image| (image, when.min(When::Missing)));
         let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
         let steps = steps.filter(|image| Some(*image) != service.image()).map(|image| (image.to_owned(), when));
@@ -176,7 +177,7 @@ fn mounted_images(service: &Service<'_>) -> Vec<String> {
     images.filter_map(|mount| text(mount, "source")).collect()
 }
 
-/// Pulls what `up` needs of these services.
+/// Pulls the images that `up` requires for these services.
 pub async fn ensure(
     client: &Client,
     loaded: &Loaded,
@@ -188,7 +189,7 @@ pub async fn ensure(
     if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
 }
 
-/// The images that [`ensure`] would pull.
+/// Returns the images that `up` would pull for these services, without pulling them.
 pub async fn foreseen(
     client: &Client,
     loaded: &Loaded,
@@ -199,7 +200,7 @@ pub async fn foreseen(
     Ok(due.into_iter().map(|need| need.image).collect())
 }
 
-/// Pulls the images of services.
+/// Runs `orca compose pull`.
 pub async fn pull(host: &Host, project: &ProjectArgs, args: PullArgs) -> Result<()> {
     let reading = Reading { services: args.services.clone(), no_deps: !args.include_deps, ..Reading::default() };
     let loaded = project.read(reading)?;
@@ -224,7 +225,7 @@ pub async fn pull(host: &Host, project: &ProjectArgs, args: PullArgs) -> Result<
     Err(Error::NotConverged(failures.join("\n")))
 }
 
-/// What is to be pulled now.
+/// Returns the images whose policy requires a pull now.
 async fn due(client: &Client, needs: Vec<Need>) -> Result<Vec<Need>> {
     let now = clock::now();
     let mut due = Vec::new();
@@ -241,7 +242,7 @@ async fn due(client: &Client, needs: Vec<Need>) -> Result<Vec<Need>> {
     Ok(due)
 }
 
-/// Pulls what is due, several at once; what failed comes back.
+/// Pulls the images whose policy requires it, concurrently. Returns a message for each failed pull.
 async fn pull_due(client: &Client, needs: Vec<Need>, quiet: bool) -> Result<Vec<String>> {
     let due = due(client, needs).await?;
     let mut bars = Bars::compose(quiet, false);
@@ -282,7 +283,7 @@ async fn one(mut client: Client, need: Need, news: mpsc::Sender<(String, Progres
         let request = registry::pull_request(&need.image, need.platform)?;
         let mut stream = client.images.pull(request).await?.into_inner();
         while let Some(progress) = stream.message().await? {
-            // Whoever shows it outlives this.
+            // The receiver outlives this task, so sending cannot fail.
             let _ = news.send((service.clone(), progress)).await;
         }
         Ok(())

@@ -12,20 +12,21 @@ use crate::registry;
 /// Arguments of `orca compose push`.
 #[derive(Debug, Args)]
 pub struct PushArgs {
-    /// Push what can be pushed, and warn of the rest
+    /// Push what is available, and only warn about images that fail
     #[arg(long)]
     ignore_push_failures: bool,
-    /// Also the services that these depend on
+    /// Also push images of services declared as dependencies
     #[arg(long)]
     include_deps: bool,
-    /// Do not show how pushes come along
+    /// Push without printing progress information
     #[arg(short, long)]
     quiet: bool,
-    /// Services; none means all
+    /// Services to push (default: all)
     services: Vec<String>,
 }
 
-/// Pushes the images of services that have a `build` section, as in Docker: the others came from a registry.
+/// Pushes the images of services that have a `build` section. As in Docker, other images are skipped because they came
+/// from a registry.
 pub async fn push(host: &Host, project: &ProjectArgs, args: PushArgs) -> Result<()> {
     let reading = Reading { services: args.services.clone(), no_deps: !args.include_deps, ..Reading::default() };
     let loaded = project.read(reading)?;
@@ -37,7 +38,7 @@ pub async fn push(host: &Host, project: &ProjectArgs, args: PushArgs) -> Result<
     if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
 }
 
-/// Pushes the images of services that have a `build` section; those that can't be pushed are told.
+/// Pushes the images of services that have a `build` section, and only warns about failures.
 pub async fn built(host: &Host, loaded: &Loaded) -> Result<()> {
     if loaded.project.services().any(|service| service.node.get("build").is_some()) {
         push_all(host, loaded, false).await?.iter().for_each(|failure| manner::warn(failure));

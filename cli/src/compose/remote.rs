@@ -1,7 +1,8 @@
-//! Compose files from elsewhere: of git repositories ([`git`](super::git)), and of registries: `-f oci://NAME[:TAG|@DIGEST]`, and the same in `include` and `extends`.
+//! Remote Compose files, from git repositories ([`git`](super::git)) and from registries (`-f
+//! oci://NAME[:TAG|@DIGEST]`, also in `include` and `extends`).
 //!
-//! What was fetched is kept in the user's cache, a directory a digest, and used as it is there; only what a tag means is asked
-//! anew.
+//! Fetched artifacts are stored in the user's cache, one directory per digest, and are used from there. Only tags are
+//! resolved again on each use.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,32 +22,33 @@ use crate::error::{Error, Result};
 use crate::git::GitRef;
 use crate::registry;
 
-/// What an artifact is that holds a Compose application; all of these names are Docker Compose's.
+/// The artifact type of a Compose application. This and the following media types and annotations are defined by Docker
+/// Compose.
 pub const PROJECT: &str = "application/vnd.docker.compose.project";
-/// The media type of its config before OCI 1.1.
+/// The media type of the artifact's config before OCI 1.1.
 pub const EMPTY_CONFIG: &str = "application/vnd.docker.compose.config.empty.v1+json";
-/// A Compose file.
+/// The media type of a Compose file.
 pub const FILE: &str = "application/vnd.docker.compose.file+yaml";
-/// A file of variables.
+/// The media type of an env file.
 pub const ENV_FILE: &str = "application/vnd.docker.compose.envfile";
-/// The annotation with a Compose file's name.
+/// The annotation that holds a Compose file's name.
 pub const FILE_NAME: &str = "com.docker.compose.file";
-/// The annotation with the name of a file of variables.
+/// The annotation that holds an env file's name.
 pub const ENV_FILE_NAME: &str = "com.docker.compose.envfile";
-/// The annotation of a file that others extend.
+/// The annotation that marks a file as a target of `extends`.
 pub const EXTENDS: &str = "com.docker.compose.extends";
 
-/// What begins the name of a Compose file in a registry.
+/// The URL scheme of a Compose file in a registry.
 const SCHEME: &str = "oci://";
-/// What the application's own files become, one document each.
+/// The file in which the application's top-level Compose files are stored, one YAML document each.
 const MAIN: &str = "compose.yaml";
-/// Applications that are kept; of more those go that were fetched first.
+/// The maximum number of cached applications. The oldest are evicted first.
 const KEPT: usize = 64;
 
-/// The local file of each remote one that this command has fetched.
+/// The local path of each remote file that this command has fetched.
 static KNOWN: LazyLock<Mutex<BTreeMap<String, PathBuf>>> = LazyLock::new(Mutex::default);
 
-/// The local file of a remote one; `None` if the path is one of this machine.
+/// Fetches a remote Compose file and returns its local path. Returns `None` if `path` is already local.
 pub fn local(path: &str) -> Option<Result<PathBuf>> {
     if let Some(name) = path.strip_prefix(SCHEME) {
         return Some(once(path, || registry::wait(fetch(name))));
@@ -62,7 +64,7 @@ pub fn local(path: &str) -> Option<Result<PathBuf>> {
     })
 }
 
-/// Returns whether [`local`] would fetch `path`.
+/// Returns whether `path` is an `oci://` or git reference that can be fetched.
 pub fn is_reference(path: &str) -> bool {
     path.starts_with(SCHEME) || GitRef::parse(path).is_some()
 }
@@ -72,25 +74,26 @@ pub fn fetched() -> Vec<String> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
 }
 
-/// Returns whether `file` came from any remote source, even if it is reached through a symlink such as `/proc/self/root`.
+/// Returns whether `file` came from any remote source, even if it is reached through a symlink such as
+/// `/proc/self/root`.
 pub fn is_cached(file: &Path) -> bool {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     cache_path("").is_ok_and(|cache| file.starts_with(&cache) || real(file).starts_with(real(&cache)))
 }
 
-/// Returns whether `path` is inside an artifact or a checkout that this command has fetched. Symlinks in `path` are
-/// not followed.
+/// Returns whether `path` is inside an artifact or a checkout that this command has fetched. Symlinks in `path` are not
+/// followed.
 pub fn is_fetched(path: &Path) -> bool {
     let Ok(cache) = cache_path("") else { return false };
     let known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     known.values().filter_map(|file| file.strip_prefix(&cache).ok()).any(|inside| {
-        // The kind of source, then the digest or commit.
+        // The first two components are the source type and the digest or commit.
         let root = cache.join(inside.components().take(2).collect::<PathBuf>());
         path.starts_with(&root) || root.canonicalize().is_ok_and(|real| path.starts_with(real))
     })
 }
 
-/// Each name is asked for once a command, so that a command works with one state of it.
+/// Fetches each name only once per command, so that the command sees one consistent version.
 fn once(name: &str, fetch: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(path) = known.get(name) {
@@ -105,7 +108,7 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     let reference: Reference = name.parse().map_err(|error| Error::Registry(format!("{SCHEME}{name}: {error}")))?;
     let cache = cache_path("compose")?;
     make(&cache)?;
-    // The project is called as its repository is, if its file does not say otherwise.
+    // The project name defaults to the repository name, unless the file sets one.
     let base = reference.path().rsplit('/').next().unwrap_or_default().to_owned();
     if let Some(digest) = reference.digest()
         && let Some(found) = kept(&cache.join(digest.hex()).join(&base))
@@ -139,7 +142,10 @@ fn check(name: &str, manifest: &ArtifactManifest) -> Result<()> {
     Err(Error::Registry(format!("{SCHEME}{name} is not a Compose application, but {is:?}")))
 }
 
-/// The files of an application by their names.
+/// Converts an artifact's layers into file contents by name.
+///
+/// # Errors
+/// Fails if a layer has an invalid file name or there is no Compose file.
 pub fn files(name: &str, parts: &[Part]) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     for part in parts {
@@ -151,14 +157,14 @@ pub fn files(name: &str, parts: &[Part]) -> Result<BTreeMap<String, Vec<u8>>> {
             _ => continue,
         };
         let is_plain = Path::new(file).file_name().is_some_and(|plain| plain == file) && file.len() < 256;
-        // Only the application's own files are the main one.
+        // Only top-level Compose files may use the main file's name.
         let is_main = part.media_type == FILE && !part.annotations.contains_key(EXTENDS);
         if !is_plain || (file == MAIN) != is_main {
             return Err(Error::Registry(format!("{SCHEME}{name}: {file:?} is no name for a file of an application")));
         }
         let content = files.entry(file.to_owned()).or_default();
         if file == MAIN && !content.is_empty() {
-            // Further files are further documents, which the loader merges.
+            // Additional files become additional YAML documents, which the loader merges.
             content.extend_from_slice(b"\n---\n");
         } else {
             content.clear();
@@ -171,12 +177,12 @@ pub fn files(name: &str, parts: &[Part]) -> Result<BTreeMap<String, Vec<u8>>> {
     }
 }
 
-/// Gives the files that go along their whole paths, so that they are found whatever the project's directory is.
+/// Rewrites references to bundled files as absolute paths, so that they resolve regardless of the project directory.
 fn localize(files: &mut BTreeMap<String, Vec<u8>>, directory: &Path) {
     let is_plain = |text: &str| text.chars().all(|c| c.is_alphanumeric() || "/._- +@".contains(c));
     let Some(directory) = directory.to_str().filter(|text| is_plain(text)) else { return };
     let Some(text) = files.get(MAIN).and_then(|content| String::from_utf8(content.clone()).ok()) else { return };
-    // What can't be read is told when it is loaded.
+    // Parse errors are reported when the project is loaded.
     let Ok(found) = contents(MAIN, text.as_bytes()) else { return };
     let named = found.env_files.iter().chain(&found.extends).filter(|named| files.contains_key(&named.path));
     let names: Vec<_> = named.map(|named| (named, format!("{directory}/{}", named.path))).collect();
@@ -185,20 +191,21 @@ fn localize(files: &mut BTreeMap<String, Vec<u8>>, directory: &Path) {
     }
 }
 
-/// Where applications are kept: a directory of the user's cache.
+/// Returns the path of a subdirectory of Orca's directory in the user's cache.
 pub fn cache_path(of: &str) -> Result<PathBuf> {
     let set = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = set("XDG_CACHE_HOME").or_else(|| Some(set("HOME")?.join(".cache")));
     let cache = cache.ok_or_else(|| {
         Error::Registry("neither XDG_CACHE_HOME nor HOME says where Compose files from elsewhere are kept".into())
     })?;
-    // The loader resolves `..` in the paths of fetched files, and `is_fetched` compares them with this one.
+    // The loader resolves `..` in the paths of fetched files, so this path must be resolved too for `is_fetched` to
+    // compare them.
     let has_parent = cache.components().any(|part| part == std::path::Component::ParentDir);
     let cache = if has_parent { cache.canonicalize().map_err(failed("resolve", &cache))? } else { cache };
     Ok(cache.join("orca").join(of))
 }
 
-/// Makes a directory that nobody else may read.
+/// Creates a directory and its parents with mode 0700.
 pub fn make(directory: &Path) -> Result<()> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(failed("make", directory))
@@ -209,7 +216,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> E
     move |source| Error::File { action, path, source }
 }
 
-/// Writes the files beside, and moves them where they belong all at once.
+/// Writes the files to a staging directory, then renames it into the cache atomically.
 fn keep(cache: &Path, place: &Path, base: &str, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     bound(cache);
     let staging = cache.join(format!(".{}", std::process::id()));
@@ -224,7 +231,7 @@ fn keep(cache: &Path, place: &Path, base: &str, files: &BTreeMap<String, Vec<u8>
     let end = place.join(base);
     if let Err(error) = fs::rename(&staging, &end) {
         let _ = fs::remove_dir_all(&staging);
-        // Another command may have been faster with the same.
+        // Another process may have stored the same artifact first.
         if kept(&end).is_none() {
             return Err(failed("write", &end)(error));
         }
@@ -232,7 +239,7 @@ fn keep(cache: &Path, place: &Path, base: &str, files: &BTreeMap<String, Vec<u8>
     Ok(())
 }
 
-/// Lets go of the applications that were fetched first. Nothing of anybody's is in them: see [`check_paths`].
+/// Evicts the oldest cached applications to make room for a new one. They contain no user data: see [`check_paths`].
 fn bound(cache: &Path) {
     let entries = fs::read_dir(cache).into_iter().flatten().flatten();
     let mut entries: Vec<_> =
@@ -243,8 +250,8 @@ fn bound(cache: &Path) {
     }
 }
 
-/// Refuses a project that would have directories of the cache in its containers: a published application names files that
-/// only its author's machine has.
+/// Rejects a project whose bind mounts, watch paths or build contexts point into the cache. Such relative paths refer
+/// to files that exist only on the publisher's machine.
 pub fn check_paths(project: &Project) -> Result<()> {
     let Ok(cache) = cache_path("compose") else { return Ok(()) };
     for service in project.services() {

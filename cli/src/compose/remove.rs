@@ -1,4 +1,4 @@
-//! `orca compose rm`: services that do not run go, with their containers.
+//! `orca compose rm`: removes stopped services and their containers.
 
 use api::control::RemoveStackRequest;
 use api::control::plan_request::Change;
@@ -14,20 +14,20 @@ use crate::terminal;
 /// Arguments of `orca compose rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Do not ask
+    /// Don't ask to confirm removal
     #[arg(short, long)]
     force: bool,
-    /// Stop them first
+    /// Stop the containers, if required, before removing
     #[arg(short, long)]
     stop: bool,
-    /// Remove their anonymous volumes too
+    /// Remove any anonymous volumes attached to the containers
     #[arg(short, long)]
     volumes: bool,
-    /// Services; none means all
+    /// Services to remove (default: all)
     services: Vec<String>,
 }
 
-/// Removes services of which no container runs; `up` makes them anew.
+/// Removes services that have no running container. A later `up` recreates them.
 pub async fn remove(host: &Host, project: &ProjectArgs, args: RemoveArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
@@ -52,7 +52,7 @@ pub async fn remove(host: &Host, project: &ProjectArgs, args: RemoveArgs) -> Res
         };
         let request = RemoveStackRequest { stack: name, services: keys };
         let steps = dry_run::plan(&mut client, Change::RemoveStack(request)).await?;
-        // They were stopped before.
+        // The containers would already be stopped, so omit the stop steps.
         dry_run::tell(steps.into_iter().filter(|step| !step.is_stop()));
         dry_run::tell(anonymous.into_iter().map(|volume| dry_run::Step::new("Volume", volume, "Removed")));
         return Ok(());

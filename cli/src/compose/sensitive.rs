@@ -1,10 +1,10 @@
-//! What looks like a secret in texts that are about to be published. Pure.
+//! Detects likely secrets in files that are about to be published. Pure.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// What is looked for, with the name by which it is told.
+/// The secret patterns, each with the name to report.
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     let patterns = [
         ("private key", r"-----BEGIN (?:[A-Z]+ )*PRIVATE KEY(?: BLOCK)?-----"),
@@ -24,7 +24,7 @@ static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     patterns.into_iter().filter_map(|(name, pattern)| Some((name, Regex::new(pattern).ok()?))).collect()
 });
 
-/// Each line of `text` that looks like a secret: its number, and what it looks like.
+/// Returns the line number and the kind of secret for each line of `text` that appears to contain one.
 pub fn suspicious(text: &str) -> Vec<(usize, &'static str)> {
     let mut found = Vec::new();
     for (index, line) in text.lines().enumerate() {

@@ -1,4 +1,4 @@
-//! `orca compose up`: makes the application what the Compose file says, and stays with it unless detached.
+//! `orca compose up`: reconciles the application with its Compose file, and attaches to its containers unless detached.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,73 +23,75 @@ use crate::plan::ignored;
 /// Arguments of `orca up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// Run in the background
+    /// Detached mode: run containers in the background
     #[arg(short, long)]
     detach: bool,
-    /// Wait until every container runs and is healthy; implies --detach
+    /// Wait for services to be running and healthy; implies --detach
     #[arg(long)]
     wait: bool,
-    /// Give up waiting after so many seconds
+    /// Maximum time to wait, in seconds
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     #[command(flatten)]
     making: Making,
-    /// Leave alone the services that these depend on
+    /// Don't start the services that the named services depend on
     #[arg(long)]
     no_deps: bool,
-    /// Make new containers of what the named services depend on even if nothing has changed
+    /// Recreate the dependencies of the named services, even if they haven't changed
     #[arg(long, conflicts_with = "no_recreate")]
     always_recreate_deps: bool,
-    /// Make new containers with new anonymous volumes; those of the old ones stay, and belong to nobody
+    /// Recreate anonymous volumes instead of reusing those of the previous containers; the old volumes are kept
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
     renew_anon_volumes: bool,
-    /// Make the containers, and start none
+    /// Don't start the services after creating them
     #[arg(long, conflicts_with_all = ["wait", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
     no_start: bool,
-    /// Stop everything when a container ends
+    /// Stop all containers if any container exits
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
     abort_on_container_exit: bool,
-    /// Stop everything when a container ends with another code than 0
+    /// Stop all containers if any container exits with a non-zero code
     #[arg(long, conflicts_with_all = ["detach", "wait", "abort_on_container_exit"])]
     abort_on_container_failure: bool,
-    /// End with the exit code of this service's container; implies --abort-on-container-exit unless --abort-on-container-failure is given
+    /// Return the exit code of the selected service's container; implies --abort-on-container-exit unless
+    /// --abort-on-container-failure is given
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait"])]
     exit_code_from: Option<String>,
-    /// Seconds between the stop signal and SIGKILL for containers that give way to others, and for all when Ctrl-C ends the application
+    /// Seconds to wait after the stop signal before sending SIGKILL, when containers are replaced or stopped with
+    /// Ctrl-C
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Show the output of this service alone, even if its `attach` is false
+    /// Restrict attaching to the specified services, even if their `attach` is false
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait", "attach_dependencies"])]
     attach: Vec<String>,
-    /// Show the output of what the named services depend on, too
+    /// Also attach to the log output of dependencies
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
     attach_dependencies: bool,
-    /// Do not show the output of this service
+    /// Do not attach (stream logs) to the specified services
     #[arg(long, value_name = "SERVICE")]
     no_attach: Vec<String>,
-    /// Bring what changes here into the containers, as `develop.watch` says
+    /// Watch local files and update the containers as configured in `develop.watch`
     #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
     watch: bool,
-    /// Show the logs without the containers' names
+    /// Don't print the container name before each log line
     #[arg(long)]
     no_log_prefix: bool,
-    /// Show the logs without colour
+    /// Produce monochrome output
     #[arg(long)]
     no_color: bool,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(long)]
     timestamps: bool,
-    /// Services; none means all
+    /// Services to start (default: all)
     services: Vec<String>,
 }
 
 /// Arguments of `orca compose scale`.
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
-    /// Leave alone the services that these depend on
+    /// Don't start the services that the named services depend on
     #[arg(long)]
     no_deps: bool,
-    /// Number of containers of each service
+    /// Number of containers for each service
     #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = scale)]
     scale: Vec<(String, u32)>,
 }
@@ -126,14 +128,14 @@ pub async fn scale_services(host: &Host, project: &ProjectArgs, args: ScaleArgs)
     unless_interrupted(wait(&mut client, &stack.name, &keys, Goal::Started, since, None)).await
 }
 
-/// `SERVICE=NUMBER`.
+/// Parses `SERVICE=NUMBER`.
 pub fn scale(text: &str) -> Result<(String, u32), String> {
     let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
     let number = number.parse().map_err(|_| format!("{number:?} is not a number of containers"))?;
     Ok((service.to_owned(), number))
 }
 
-/// Brings the application up.
+/// Creates and starts the application.
 pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> {
     super::consent::assume_yes(args.making.yes);
     let loaded = project.load(&args.services)?;
@@ -192,7 +194,7 @@ pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> 
     let mut progress = Progress::new();
     let created = converge(&mut own, &mut progress, &made.stack.name, &made.keys, Goal::Created, made.since);
     foreground.prepare(created).await?;
-    // The logs tell of a container that fails, so only the start is awaited.
+    // Wait only for the start, because the attached output reports containers that fail.
     progress.rest();
     foreground.start(made.start(&mut own, &mut progress, goal)).await?;
     let Some(watching) = watching else { return foreground.stay().await };
@@ -203,7 +205,7 @@ pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> 
     }
 }
 
-/// Brings the application up and does not stay with it.
+/// Creates and starts the given services without attaching to them.
 pub async fn start(client: &mut Client, loaded: &Loaded, services: &[String], quiet_build: bool) -> Result<()> {
     let making = Making::silent(quiet_build);
     let mut beside = client.clone();
@@ -215,14 +217,17 @@ pub async fn start(client: &mut Client, loaded: &Loaded, services: &[String], qu
     made.wait(client, Goal::Started, None).await
 }
 
-/// Tells what [`start`] would do.
+/// Prints what [`start`] would do.
 pub async fn foresee(client: &mut Client, loaded: &Loaded, services: &[String]) -> Result<()> {
     let nobody = async |_: Stack, _: &compose_spec::Provider| Ok(());
     let stack = loaded.provided(services, false, &[], true, nobody).await?;
     Making::silent(true).foresee(client, loaded, stack, true, &Anew { services, ..Anew::default() }).await
 }
 
-/// The services whose output is shown, that of their steps with it: those asked for; else those named (or all) but for `attach: false`.
+/// Returns the services whose logs are shown, which includes their `pre_start` steps.
+///
+/// These are the `--attach` services if any are given. Otherwise they are the named services (or all), except those
+/// with `attach: false`. `--no-attach` services are always excluded.
 fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<String>> {
     let keys: BTreeSet<String> = stack.services.iter().map(|service| service.owner().to_owned()).collect();
     if let Some(other) = args.attach.iter().find(|service| !keys.contains(*service)) {
@@ -241,8 +246,8 @@ fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<Strin
     Ok(shown)
 }
 
-/// The services with whose end a command in the foreground ends, as in Compose: those named, else those shown, if any. What they depend
-/// on runs on.
+/// Returns the services whose exit ends an attached `up`. As in Compose, these are the named services, or else the
+/// attached ones, or else all. Their dependencies keep running.
 fn awaited(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<String> {
     let mut chosen: BTreeSet<String> = args.services.iter().chain(&args.exit_code_from).cloned().collect();
     if args.services.is_empty() {
@@ -254,7 +259,7 @@ fn awaited(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<S
     }
 }
 
-/// Shows progress until the goal is reached.
+/// Shows progress until the wait condition is met or the timeout expires.
 pub async fn wait(
     client: &mut Client,
     stack: &str,
@@ -269,7 +274,7 @@ pub async fn wait(
     result
 }
 
-/// The same as a part of what is shown already.
+/// Waits until the condition is met, reporting to an existing progress display.
 pub async fn converge(
     client: &mut Client,
     progress: &mut Progress,
@@ -290,11 +295,12 @@ pub async fn converge(
     }
 }
 
-/// What becomes of what was begun when nobody waits for it. Managers see to the turn of new containers, not to that of stopped ones.
+/// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
+/// do not start stopped ones.
 const GOES_ON: &str = "What has begun is continuing in background: `orca ps -a` shows how far it is, and `orca up -d` starts what is \
                        still stopped";
 
-/// Of who is no longer told what becomes of the application: it goes on.
+/// Appends a notice to a connection error, saying that the operation continues in the background.
 pub fn goes_on(error: Error) -> Error {
     match error {
         Error::Connect(error) => Error::NotConverged(format!("{error}. {GOES_ON}")),
@@ -302,7 +308,7 @@ pub fn goes_on(error: Error) -> Error {
     }
 }
 
-/// Waits for what goes on in the background: Ctrl-C ends the wait alone, and that is said.
+/// Waits for an operation that runs in the background. Ctrl-C ends only the wait, and the returned error says so.
 pub async fn unless_interrupted(wait: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::select! {
         done = wait => done,
@@ -312,7 +318,7 @@ pub async fn unless_interrupted(wait: impl Future<Output = Result<()>>) -> Resul
     }
 }
 
-/// Gives up when this takes longer.
+/// Runs `work` with an optional timeout.
 pub async fn within(patience: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<()> {
     let Some(patience) = patience else { return work.await };
     tokio::time::timeout(patience, work).await.unwrap_or_else(|_| {

@@ -1,4 +1,5 @@
-//! `orca compose pause|unpause|kill|top|stats|port|events|attach|wait|volumes`: what is done to a project's containers.
+//! Compose commands that operate on a project's existing containers: `pause`, `unpause`, `kill`, `top`, `stats`,
+//! `port`, `events`, `attach`, `wait` and `volumes`.
 
 use api::node::{
     AttachStart, Container, KillContainerRequest, ListVolumesRequest, PauseContainerRequest, UnpauseContainerRequest,
@@ -19,23 +20,23 @@ use crate::output::progress;
 use crate::output::table;
 use crate::volume;
 
-/// Services of a project.
+/// Arguments of commands that take only a list of services.
 #[derive(Debug, Args)]
 pub struct Services {
-    /// Services; none means all
+    /// Service names (default: all)
     services: Vec<String>,
 }
 
 /// Arguments of `orca compose kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// Signal to send
+    /// Signal to send to the containers
     #[arg(short, long, default_value = "SIGKILL")]
     signal: String,
-    /// Remove containers of services that the file no longer has
+    /// Remove containers for services not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Services; none means all
+    /// Services to kill (default: all)
     services: Vec<String>,
 }
 
@@ -44,14 +45,14 @@ pub struct KillArgs {
 pub struct StatsArgs {
     #[command(flatten)]
     show: stats::ShowArgs,
-    /// Service; none means all
+    /// Service name (default: all)
     service: Option<String>,
 }
 
-/// One container of a service.
+/// Selects one container of a service.
 #[derive(Debug, Args)]
 pub struct One {
-    /// Which container of the service
+    /// Index of the container if the service has multiple replicas
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
 }
@@ -61,12 +62,12 @@ pub struct One {
 pub struct PortArgs {
     #[command(flatten)]
     one: One,
-    /// tcp or udp
+    /// Protocol of the port: tcp or udp
     #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp"])]
     protocol: String,
-    /// Service
+    /// Service name
     service: String,
-    /// Port inside of it
+    /// Port inside the container
     #[arg(value_name = "PRIVATE_PORT")]
     private_port: u16,
 }
@@ -74,16 +75,16 @@ pub struct PortArgs {
 /// Arguments of `orca compose events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// JSON lines
+    /// Output events as a stream of JSON objects
     #[arg(long)]
     json: bool,
-    /// From this time on
+    /// Show all events created since this time
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Until this time
+    /// Stream events until this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Services; none means all
+    /// Services to show events for (default: all)
     services: Vec<String>,
 }
 
@@ -94,22 +95,22 @@ pub struct AttachArgs {
     keys: KeyArgs,
     #[command(flatten)]
     one: One,
-    /// Do not pass standard input on
+    /// Do not attach standard input
     #[arg(long)]
     no_stdin: bool,
     #[command(flatten)]
     proxy: ProxyArgs,
-    /// Service
+    /// Service name
     service: String,
 }
 
 /// Arguments of `orca compose wait`.
 #[derive(Debug, Args)]
 pub struct WaitArgs {
-    /// Bring the application down when the first container has ended
+    /// Stop and remove the project when the first container exits
     #[arg(long)]
     down_project: bool,
-    /// Services
+    /// Services to wait for
     #[arg(required = true)]
     services: Vec<String>,
 }
@@ -117,17 +118,17 @@ pub struct WaitArgs {
 /// Arguments of `orca compose volumes`.
 #[derive(Debug, Args)]
 pub struct VolumesArgs {
-    /// Only names
+    /// Only display volume names
     #[arg(short, long)]
     quiet: bool,
-    /// table or json
+    /// Format the output: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
-    /// Services; none means all
+    /// Services whose volumes to list (default: all)
     services: Vec<String>,
 }
 
-/// A client and the containers of these services that run.
+/// Connects to the daemon and returns the client and the running containers of these services.
 async fn running(host: &Host, project: &ProjectArgs, services: &[String]) -> Result<(Client, Vec<Container>)> {
     let mut client = Client::connect(host).await?;
     let containers = ps::of_services(&mut client, project, services, false).await?;
@@ -138,7 +139,8 @@ fn phase(container: &Container) -> ContainerPhase {
     container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
 }
 
-/// Does one thing to each container (but not in a dry run), tells of it as Compose does, and of each failure.
+/// Applies `action` to each container, and prints the status `done` or the error for each. A dry run only prints the
+/// steps.
 async fn each<F>(
     host: &Host,
     client: &mut Client,
@@ -166,7 +168,7 @@ where
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// Freezes services.
+/// Pauses the containers of services.
 pub async fn pause(host: &Host, project: &ProjectArgs, args: Services) -> Result<()> {
     let (mut client, mut containers) = running(host, project, &args.services).await?;
     containers.retain(|container| phase(container) == ContainerPhase::Running && !ps::is_one_off(container));
@@ -177,7 +179,7 @@ pub async fn pause(host: &Host, project: &ProjectArgs, args: Services) -> Result
     .await
 }
 
-/// Thaws services.
+/// Unpauses the containers of services.
 pub async fn unpause(host: &Host, project: &ProjectArgs, args: Services) -> Result<()> {
     let (mut client, mut containers) = running(host, project, &args.services).await?;
     containers.retain(|container| phase(container) == ContainerPhase::Paused && !ps::is_one_off(container));
@@ -188,7 +190,7 @@ pub async fn unpause(host: &Host, project: &ProjectArgs, args: Services) -> Resu
     .await
 }
 
-/// Sends services a signal.
+/// Sends a signal to the containers of services.
 pub async fn kill(host: &Host, project: &ProjectArgs, args: KillArgs) -> Result<()> {
     let (mut client, mut containers) = running(host, project, &args.services).await?;
     if args.services.is_empty() {
@@ -212,7 +214,7 @@ pub async fn kill(host: &Host, project: &ProjectArgs, args: KillArgs) -> Result<
     .await
 }
 
-/// Prints the processes of services.
+/// Prints the processes running in the containers of services.
 pub async fn top(host: &Host, project: &ProjectArgs, args: Services) -> Result<()> {
     let (mut client, containers) = running(host, project, &args.services).await?;
     let mut all: Vec<Vec<String>> = Vec::new();
@@ -228,7 +230,7 @@ pub async fn top(host: &Host, project: &ProjectArgs, args: Services) -> Result<(
     format::write(&table::plain(&all))
 }
 
-/// Shows what services use.
+/// Shows the resource usage of the containers of services.
 pub async fn stats(host: &Host, project: &ProjectArgs, args: StatsArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let only: Vec<String> = args.service.into_iter().collect();
@@ -239,16 +241,16 @@ pub async fn stats(host: &Host, project: &ProjectArgs, args: StatsArgs) -> Resul
     stats::follow(&mut client, containers.into_iter().map(|container| container.id).collect(), &args.show).await
 }
 
-/// Prints where a port of a service is published.
+/// Prints the host address on which a service's port is published.
 pub async fn port(host: &Host, project: &ProjectArgs, args: PortArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container = ps::of_service(&mut client, project, &args.service, args.one.index, false).await?.swap_remove(0);
     let all = verbs::ports(&container, Some(&format!("{}/{}", args.private_port, args.protocol)))?;
-    // As Compose, which prints the first alone.
+    // As in Compose, print only the first binding.
     format::write(all.split_inclusive('\n').next().unwrap_or_default())
 }
 
-/// Joins this terminal to a container of a service.
+/// Attaches the terminal to a service's container.
 pub async fn attach(host: &Host, project: &ProjectArgs, args: AttachArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container = ps::of_service(&mut client, project, &args.service, args.one.index, false).await?.swap_remove(0);
@@ -256,7 +258,7 @@ pub async fn attach(host: &Host, project: &ProjectArgs, args: AttachArgs) -> Res
     attach::to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
 }
 
-/// Prints what happens to a project's containers.
+/// Prints the events of a project's containers.
 pub async fn events(host: &Host, project: &ProjectArgs, args: EventsArgs) -> Result<()> {
     let name = project.name()?;
     let filters = ["type=container".to_owned(), format!("label=com.docker.compose.project={name}")];
@@ -269,7 +271,7 @@ pub async fn events(host: &Host, project: &ProjectArgs, args: EventsArgs) -> Res
         if is_one_off || !args.services.is_empty() && !args.services.contains(&service) {
             continue;
         }
-        // As Compose: its own labels say nothing to its users.
+        // As in Compose, hide the internal Compose labels.
         event.attributes.retain(|key, _| !key.starts_with("com.docker.compose."));
         format::write(&if args.json { compose_json(&event, &service) } else { events::line(&event) })?;
     }
@@ -289,7 +291,7 @@ fn compose_json(event: &api::node::Event, service: &str) -> String {
     format!("{value}\n")
 }
 
-/// Waits for containers of services to end; the command's code is the first one's.
+/// Waits for the containers of services to exit, and returns the exit code of the first to exit.
 pub async fn wait(host: &Host, project: &ProjectArgs, args: WaitArgs) -> Result<()> {
     let (client, mut containers) = running(host, project, &args.services).await?;
     containers.retain(|container| !ps::is_step(container));
@@ -331,7 +333,7 @@ pub async fn volumes(host: &Host, project: &ProjectArgs, args: VolumesArgs) -> R
         let names: Vec<&str> = used.iter().flat_map(|c| &c.mounts).map(|mount| mount.name.as_str()).collect();
         volumes.retain(|volume| names.contains(&volume.name.as_str()));
     }
-    // Here names alone go before any format.
+    // `--quiet` takes precedence over `--format`.
     let format = if args.quiet { Format::Table } else { args.format };
     volume::print(volumes, &format, args.quiet)
 }

@@ -1,4 +1,4 @@
-//! The state of a project as the manager tells it, in the model's words.
+//! Snapshots of a project's state as reported by the manager, converted to model types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,20 +14,18 @@ use crate::absence::{Absence, PATIENCE};
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// Services and tasks of one project at one moment.
+/// A snapshot of a project's services and tasks.
 #[derive(Debug, Clone, Default)]
 pub struct View {
-    /// Its services.
     pub services: Vec<Service>,
-    /// Their tasks.
     pub tasks: Vec<Task>,
-    /// How many networks it still has.
+    /// The number of networks that the project still has.
     pub networks: usize,
-    /// Why a task does not start yet.
+    /// The reason why each waiting task has not started yet.
     pub waiting: BTreeMap<TaskId, String>,
-    /// Tasks that wait for what will not happen by itself.
+    /// The tasks that wait for a condition that will not be met without user action.
     pub hopeless: BTreeSet<TaskId>,
-    /// The version of the cluster's state.
+    /// The version of the cluster state in which the snapshot was taken.
     pub version: u64,
 }
 
@@ -50,19 +48,20 @@ impl TryFrom<StackState> for View {
 }
 
 impl View {
-    /// The service of this key.
+    /// Returns the service with the given key.
     pub fn service(&self, key: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.spec.key() == key)
     }
 
-    /// The tasks of this service in the order of their slots.
+    /// Returns the tasks of a service, ordered by slot.
     pub fn tasks_of(&self, service: &Service) -> Vec<&Task> {
         let mut tasks: Vec<&Task> = self.tasks.iter().filter(|task| task.service == service.id).collect();
         tasks.sort_by_key(|task| (task.slot, task.meta.created_at, task.id));
         tasks
     }
 
-    /// The newest task of each slot that is meant to exist.
+    /// Returns the current task of each slot: the newest task whose desired state is at most `Running`, or else the
+    /// newest finished one.
     pub fn current_tasks(&self, service: &Service) -> Vec<&Task> {
         let mut newest: BTreeMap<Place, &Task> = BTreeMap::new();
         for task in self.tasks_of(service) {
@@ -74,7 +73,8 @@ impl View {
         newest.into_values().collect()
     }
 
-    /// Whether all containers of these services are there as they are to be; what is being replaced is not.
+    /// Returns whether each of these services has a live, up-to-date task for every replica. Tasks that are being
+    /// replaced do not count.
     pub fn is_whole(&self, keys: &[String]) -> bool {
         let is_there = |service: &Service| {
             let is_current = |task: &&&Task| task.is_live() && task.spec_version == service.spec_version;
@@ -84,7 +84,8 @@ impl View {
         keys.iter().filter_map(|key| self.service(key)).all(is_there)
     }
 
-    /// Whether others wait for the end of this one's containers: their success is a step on the way.
+    /// Returns whether another service depends on this one with `service_completed_successfully`, so that its exit is
+    /// expected.
     pub fn is_awaited(&self, service: &Service) -> bool {
         let waits = |other: &Service| {
             let dependency = other.spec.depends_on.get(service.spec.key());
@@ -94,22 +95,23 @@ impl View {
     }
 }
 
-/// Changes of one project, or of services; the first is their present state. It goes on after another manager has begun to lead, or the
-/// daemon has begun again.
+/// A stream of snapshots of a project or a set of services, starting with the current state. It reconnects after a
+/// leader change or a daemon restart.
 pub struct Watch(BoxStream<'static, Result<View>>);
 
 impl Watch {
-    /// Begins to watch.
+    /// Starts watching a project.
     pub async fn open(client: &mut Client, stack: &str) -> Result<Self> {
         Self::begin(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, PATIENCE).await
     }
 
-    /// Begins to watch services by their ids.
+    /// Starts watching the services with the given IDs.
     pub async fn services(client: &mut Client, services: Vec<String>) -> Result<Self> {
         Self::begin(client, WatchStackRequest { stack: String::new(), services }, PATIENCE).await
     }
 
-    /// Begins to watch for who shows what the node's containers write: that ends with the daemon, and so does this.
+    /// Starts watching a project for a command that also streams container logs. The log streams end when the daemon
+    /// exits, so this watch does not wait for the daemon to return either.
     pub async fn beside_output(client: &mut Client, stack: &str) -> Result<Self> {
         Self::begin(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
     }
@@ -125,14 +127,14 @@ impl Watch {
         Ok(Self(stream::iter([Ok(first)]).chain(rest).boxed()))
     }
 
-    /// The state after the next change.
+    /// Waits for the next snapshot.
     pub async fn next(&mut self) -> Result<View> {
         let next = self.0.try_next().await?;
         next.ok_or_else(|| Error::NotConverged("the managers are not watched any more".into()))
     }
 }
 
-/// Asks for the states, again and again if need be.
+/// Receives state updates, and reopens the stream when it breaks.
 struct Watcher {
     control: ControlClient<Guarded>,
     request: WatchStackRequest,

@@ -1,4 +1,5 @@
-//! The last words of containers that keep an application from coming up: who waits in the background does not see their output.
+//! Adds the last log lines of failed containers to the error from `up`, because their output is not shown in detached
+//! mode.
 
 use api::node::{Container, LogsRequest};
 use api::types::{ContainerPhase, Health};
@@ -7,10 +8,11 @@ use super::ps;
 use crate::client::Client;
 use crate::output::table::printable;
 
-/// So many lines of a container are told.
+/// The number of log lines shown per container.
 const LINES: usize = 3;
 
-/// A reason, and below it what the containers that it names have said last. Where they cannot be asked it stands alone.
+/// Appends the last log lines of the containers that `reason` mentions. If the logs cannot be fetched, returns `reason`
+/// unchanged.
 pub async fn explain(client: &mut Client, project: &str, reason: String) -> String {
     let containers = ps::containers(client, project, &[], true).await.unwrap_or_default();
     let mut text = reason.clone();
@@ -26,7 +28,7 @@ pub async fn explain(client: &mut Client, project: &str, reason: String) -> Stri
     text
 }
 
-/// By its own name or that of its service.
+/// Returns whether `reason` mentions the container or its service by name.
 fn is_named(container: &Container, reason: &str) -> bool {
     reason.split([' ', ':']).any(|word| word == container.name || word == ps::service(container))
 }
@@ -37,7 +39,7 @@ fn last_lines(text: &str) -> impl Iterator<Item = &str> {
     lines.into_iter().skip(before)
 }
 
-/// What the last health check that failed has written.
+/// Returns the output of the most recent failed health check.
 fn said_by_check(container: &Container) -> String {
     let failed = container.health_log.iter().rev().find(|run| run.exit_code != 0);
     failed.map(|run| run.output.clone()).unwrap_or_default()

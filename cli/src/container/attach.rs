@@ -1,4 +1,4 @@
-//! `orca attach`, and what `run` and `start` share with it.
+//! `orca attach`, and the attach logic shared with `run` and `start`.
 
 use api::node::{AttachInput, AttachStart, Container, WaitCondition, WaitContainerRequest, attach_input};
 use api::types::ContainerPhase;
@@ -18,32 +18,33 @@ use crate::terminal;
 pub struct AttachArgs {
     #[command(flatten)]
     keys: KeyArgs,
-    /// Do not pass standard input on
+    /// Do not attach standard input
     #[arg(long)]
     no_stdin: bool,
     #[command(flatten)]
     proxy: ProxyArgs,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
-/// `--detach-keys`.
+/// The `--detach-keys` flag.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
-    /// Keys that let go of the container: ctrl-p,ctrl-q unless detachKeys of ~/.docker/config.json says otherwise
+    /// Override the key sequence for detaching from a container (default: detachKeys in ~/.docker/config.json, or
+    /// ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS")]
     pub detach_keys: Option<String>,
 }
 
-/// `--sig-proxy`.
+/// The `--sig-proxy` flag.
 #[derive(Debug, Clone, Args)]
 pub struct ProxyArgs {
-    /// Pass signals on to the process
+    /// Proxy received signals to the process
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub sig_proxy: bool,
 }
 
-/// Joins this terminal to a container that runs; its exit code is this command's.
+/// Attaches the terminal to a running container. The command exits with the container's exit code.
 pub async fn attach(host: &Host, args: AttachArgs) -> Result<()> {
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     let container = inspect(&mut client, &container).await?;
@@ -51,7 +52,7 @@ pub async fn attach(host: &Host, args: AttachArgs) -> Result<()> {
     to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
 }
 
-/// Joins this terminal to a container. Only an input that the container has is passed on.
+/// Attaches the terminal to a container. Standard input is forwarded only if the container has it open.
 pub async fn to(
     client: &mut Client,
     container: &Container,
@@ -68,7 +69,8 @@ pub async fn to(
         terminal::check_input()?;
     }
     let detach = Some(terminal::detach_keys(keys.detach_keys.as_deref())?);
-    // As in Docker: who joins a terminal later is not the one whose end is the container's.
+    // As in Docker, do not proxy signals to a TTY container: terminating a client that attached later must not stop the
+    // container.
     let signals = signals && !spec.tty;
     let options = stream::Options { stdin, tty: spec.tty, signals, detach, ..stream::Options::default() };
     let size = if spec.tty { terminal::size() } else { None };
@@ -90,7 +92,7 @@ fn attachable(container: &Container) -> Result<()> {
     }
 }
 
-/// The end of a command that was joined to a container: the container's own, or none of its own if the user let go.
+/// Converts a container's exit code into the command's result. `None` means that the user detached, which is a success.
 pub fn exit(code: Option<i32>) -> Result<()> {
     match code {
         None | Some(0) => Ok(()),
@@ -98,13 +100,14 @@ pub fn exit(code: Option<i32>) -> Result<()> {
     }
 }
 
-/// Joins this terminal to a container until it ends or the user lets go; its exit code.
+/// Connects the terminal to a container's streams until the container exits or the user detaches. Returns the exit
+/// code, or `None` after detaching.
 pub async fn join(client: &mut Client, start: AttachStart, options: stream::Options) -> Result<Option<i32>> {
     let (inputs, requests) = mpsc::channel::<AttachInput>(8);
     let id = start.container.clone();
-    // The channel is new and empty.
+    // The channel is empty, so this cannot fail.
     let _ = inputs.try_send(AttachInput { input: Some(attach_input::Input::Start(start)) });
-    // Asked for before the start, so that the code of a container that removes itself is not missed.
+    // Start waiting before the container starts, so that the exit code of an auto-removed container is not missed.
     let mut waiter = client.node.clone();
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
     let exit = tokio::spawn(async move { waiter.wait_container(wait).await });

@@ -1,10 +1,10 @@
-//! `--cidfile`.
+//! Support for `--cidfile`.
 
 use std::path::PathBuf;
 
 use crate::error::{Error, Result};
 
-/// A file for a container's id: made before the container, and removed again when there is none.
+/// A container ID file. It is created before the container, and removed on drop if no ID was written.
 #[derive(Debug)]
 pub struct Cidfile {
     path: PathBuf,
@@ -12,14 +12,14 @@ pub struct Cidfile {
 }
 
 impl Cidfile {
-    /// Makes the file, which must not exist.
+    /// Creates the file, which must not exist yet.
     pub fn create(path: PathBuf) -> Result<Self> {
         let file = std::fs::OpenOptions::new().write(true).create_new(true).open(&path);
         file.map_err(|source| Error::File { action: "create", path: path.clone(), source })?;
         Ok(Self { path, written: false })
     }
 
-    /// Writes the id.
+    /// Writes the container ID to the file.
     pub fn write(&mut self, id: &str) -> Result<()> {
         let written = std::fs::write(&self.path, id);
         written.map_err(|source| Error::File { action: "write", path: self.path.clone(), source })?;

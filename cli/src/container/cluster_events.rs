@@ -1,4 +1,4 @@
-//! What happens in a cluster, in one stream: on all of its nodes, and to what its managers keep.
+//! Merges the events of all cluster nodes and the managers' events about cluster objects into one stream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,29 +16,30 @@ use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, Result};
 
-/// Events that wait to be printed.
+/// The number of events that can be queued for printing.
 const AHEAD: usize = 64;
-/// How often it is looked for nodes that are new, or there again.
+/// The interval for discovering new nodes and reconnecting broken streams.
 const LOOK: Duration = Duration::from_secs(1);
-/// The attribute with the name of an event's node.
+/// The event attribute that holds the node name.
 const NODE: &str = "node";
 
-/// What comes of the nodes.
+/// An item of the merged event stream.
 pub enum Item {
-    /// Something has happened.
+    /// An event from a node or from the managers.
     Event(Event),
-    /// Events of a node, or of the managers, are missing, and why.
+    /// A gap in the events of the named source (a node or the managers), and the error that caused it.
     Missing(String, Error),
 }
 
-/// A node, as events name it.
+/// A node that events are read from.
 #[derive(Clone)]
 struct Source {
     name: String,
     client: Client,
 }
 
-/// The events of all nodes, or of those in the filter `node`; `None`: this node is not a manager of a cluster.
+/// Streams the events of all nodes, or of those selected by the `node` filter. Returns `None` if this node is not a
+/// cluster manager.
 pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Option<mpsc::Receiver<Item>>> {
     let wanted = request.filters.get(NODE).map(|nodes| nodes.values.clone());
     let mut known = BTreeSet::new();
@@ -72,7 +73,8 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     Ok(Some(items))
 }
 
-/// What managers tell of, until nobody reads any more; an interruption costs nothing.
+/// Forwards the managers' events until the receiver is dropped or `until` is reached. Resumes after an interruption
+/// without losing events.
 async fn of_managers(client: Client, filters: Filters, request: EventsRequest, sender: mpsc::Sender<Item>) {
     let since = Some(request.since.unwrap_or_else(|| clock::now().0));
     let is_past = request.until.is_some_and(|until| until <= clock::now().0);
@@ -106,11 +108,12 @@ async fn of_managers(client: Client, filters: Filters, request: EventsRequest, s
         }
     };
     let left = request.until.filter(|_| !is_past).map(|until| Timestamp(until).since(clock::now()));
-    // When the time is over the rest is nobody's.
+    // Events after `until` are not wanted, so the timeout is not an error.
     let _ = tokio::time::timeout(left.unwrap_or(Duration::MAX / 4), read).await;
 }
 
-/// A note as an event, if somebody wants it. Networks' own events come from the nodes.
+/// Converts an audit log entry to an event if it matches the filters. Only swarm-scoped kinds are converted, because
+/// the nodes report network events.
 fn event(note: Note, filters: &Filters) -> Option<Event> {
     let kind = Kind::of_word(&note.kind).filter(|kind| kind.scope() == "swarm")?;
     let mut attributes = note.attributes;
@@ -125,7 +128,8 @@ fn event(note: Note, filters: &Filters) -> Option<Event> {
     fits.then(|| Event { at: at.0, r#type: kind.word().into(), action, id, attributes })
 }
 
-/// The nodes that are not known yet; `None` if no cluster can be asked.
+/// Returns the selected nodes that are not in `known` yet, and adds them to it. Returns `None` if no cluster can be
+/// queried.
 async fn sources(client: &Client, wanted: Option<&[String]>, known: &mut BTreeSet<String>) -> Option<Vec<Source>> {
     let mut asked = client.clone();
     let reply = asked.control.get_cluster(GetClusterRequest {}).await.ok()?.into_inner();
@@ -144,7 +148,8 @@ async fn sources(client: &Client, wanted: Option<&[String]>, known: &mut BTreeSe
 }
 
 impl Source {
-    /// Until nobody reads any more; a node that is gone is asked again until it is back, for what has happened meanwhile too.
+    /// Forwards the node's events until the receiver is dropped. Reconnects to an unreachable node, and then also
+    /// requests the events that were missed.
     async fn follow(mut self, mut request: EventsRequest, sender: mpsc::Sender<Item>) {
         let begin = clock::now().0;
         let mut is_told = false;

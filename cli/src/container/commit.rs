@@ -1,4 +1,4 @@
-//! `orca commit`: an image of a container.
+//! `orca commit`: creates an image from a container.
 
 use api::files::CommitRequest;
 use clap::Args;
@@ -12,36 +12,36 @@ use crate::output::format;
 pub struct CommitArgs {
     #[command(flatten)]
     pub options: CommitOptions,
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Name of the image
+    /// Name of the new image
     reference: Option<String>,
 }
 
-/// What a commit says of the image.
+/// Options shared by `orca commit` and `orca compose commit`.
 #[derive(Debug, Clone, Args)]
 pub struct CommitOptions {
     /// Author, such as "Ann Other <ann@example.org>"
     #[arg(short, long)]
     author: Option<String>,
-    /// Apply a Dockerfile instruction to the image
+    /// Apply a Dockerfile instruction to the created image
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Commit message
     #[arg(short, long)]
     message: Option<String>,
-    /// Freeze the container meanwhile
+    /// Pause the container during the commit
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pause: bool,
 }
 
-/// Makes an image of a container and prints its id.
+/// Runs `orca commit`.
 pub async fn commit(host: &Host, args: CommitArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     commit_one(&mut client, args.container, args.reference, args.options).await
 }
 
-/// Makes an image of one container and prints its id.
+/// Creates an image from a container and prints the image ID.
 pub async fn commit_one(
     client: &mut Client,
     container: String,

@@ -1,4 +1,4 @@
-//! The flags that `run` and `create` share, and the container that they describe.
+//! The flags shared by `run` and `create`, and their conversion to a container spec.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,199 +15,200 @@ use super::{flags, mounts};
 use crate::error::{Error, Result};
 use crate::network::{First, attachments};
 
-/// What container to make.
+/// The flags that describe a new container.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Name of the container
+    /// Assign a name to the container
     #[arg(long)]
     pub name: Option<String>,
-    /// Remove the container, and its anonymous volumes, when it ends
+    /// Automatically remove the container and its anonymous volumes when it exits
     #[arg(long)]
     pub rm: bool,
-    /// Allocate a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     pub tty: bool,
-    /// Keep standard input open
+    /// Keep standard input open even if not attached
     #[arg(short, long)]
     pub interactive: bool,
-    /// Set a variable: KEY=VALUE, or KEY for the value that it has here, or for none
+    /// Set an environment variable; KEY alone takes its value from the local environment, or unsets the variable if it
+    /// has none
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     pub env: Vec<String>,
-    /// Read variables from a file
+    /// Read environment variables from a file
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// Mount a volume or a path: [SOURCE:]TARGET[:ro]
+    /// Mount a volume or a host path: [SOURCE:]TARGET[:ro]
     #[arg(short, long, value_name = "[SOURCE:]TARGET[:OPTIONS]")]
     pub volume: Vec<String>,
-    /// Mount a file system in memory
+    /// Mount a tmpfs directory
     #[arg(long, value_name = "TARGET[:OPTIONS]", value_parser = mounts::tmpfs)]
     pub tmpfs: Vec<Mount>,
-    /// Mount a volume, path, image or file system in memory: type=…,source=…,target=…
+    /// Attach a volume, bind, image or tmpfs mount to the container: type=…,source=…,target=…
     #[arg(long, value_name = "FIELDS")]
     pub mount: Vec<String>,
-    /// Mount everything that another container mounts
+    /// Mount volumes from the specified container
     #[arg(long, value_name = "CONTAINER[:ro]", value_parser = mounts::volumes_from)]
     pub volumes_from: Vec<Mount>,
-    /// Volume driver: local
+    /// Volume driver for the container (only "local" is supported)
     #[arg(long, value_name = "DRIVER")]
     pub volume_driver: Option<String>,
-    /// Publish a port: [IP:][PUBLISHED:]TARGET[/udp]
+    /// Publish a container's port to the host: [IP:][PUBLISHED:]TARGET[/udp]
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
-    /// Say that the container has a port, which publishes it with -P alone: PORT[-PORT][/udp]
+    /// Expose a port or a range of ports, to be published only with -P: PORT[-PORT][/udp]
     #[arg(long, value_name = "PORT")]
     pub expose: Vec<String>,
-    /// Publish every port that the image or --expose names, on ports that are free
+    /// Publish all exposed ports to free host ports
     #[arg(short = 'P', long)]
     pub publish_all: bool,
-    /// Connect to a network, to `none` or to `host`: NAME, or name=NAME,ip=ADDRESS,alias=NAME,…
+    /// Connect the container to a network: NAME, none, host, or name=NAME,ip=ADDRESS,alias=NAME,…
     #[arg(long, alias = "net", value_name = "NETWORK")]
     pub network: Vec<String>,
-    /// A further name on the network
+    /// Add a network-scoped alias for the container
     #[arg(long, alias = "net-alias", value_name = "NAME")]
     pub network_alias: Vec<String>,
-    /// A name of its own for another container, without environment variables: CONTAINER[:ALIAS]
+    /// Add a link to another container (sets a host name alias, but no environment variables)
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     pub link: Vec<String>,
-    /// IPv4 address on the network
+    /// IPv4 address of the container on the network
     #[arg(long)]
     pub ip: Option<std::net::Ipv4Addr>,
-    /// IPv6 address on the network
+    /// IPv6 address of the container on the network
     #[arg(long)]
     pub ip6: Option<std::net::Ipv6Addr>,
-    /// A further address on the network, for the link alone
+    /// Container IPv4/IPv6 link-local addresses
     #[arg(long, value_name = "ADDRESS")]
     pub link_local_ip: Vec<std::net::IpAddr>,
-    /// Link address on the network
+    /// Container MAC address
     #[arg(long, value_name = "ADDRESS")]
     pub mac_address: Option<model::MacAddress>,
     #[command(flatten)]
     pub limits: LimitArgs,
-    /// User and group, names or numbers
+    /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     pub user: Option<String>,
-    /// Supplementary groups
+    /// Add additional groups to join
     #[arg(long, value_name = "GROUP")]
     pub group_add: Vec<String>,
-    /// Working directory in the container
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
-    /// Replace the image's entrypoint; empty to clear it
+    /// Override the default ENTRYPOINT of the image; an empty value clears it
     #[arg(long, value_name = "PROGRAM")]
     pub entrypoint: Option<String>,
-    /// Host name
+    /// Container host name
     #[arg(short = 'h', long)]
     pub hostname: Option<String>,
-    /// NIS domain name
+    /// Container NIS domain name
     #[arg(long)]
     pub domainname: Option<String>,
-    /// Label: KEY[=VALUE]
+    /// Set metadata on the container
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     pub label: Vec<String>,
-    /// Read labels from a file: a KEY[=VALUE] a line
+    /// Read labels from a file, one KEY[=VALUE] per line
     #[arg(long, value_name = "FILE")]
     pub label_file: Vec<std::path::PathBuf>,
-    /// OCI annotation
+    /// Add an OCI annotation to the container
     #[arg(long, value_name = "KEY=VALUE")]
     pub annotation: Vec<String>,
-    /// Mount the root file system read-only
+    /// Mount the container's root filesystem as read-only
     #[arg(long)]
     pub read_only: bool,
-    /// All capabilities and devices, no confinement
+    /// Give the container all capabilities and devices, and disable confinement
     #[arg(long)]
     pub privileged: bool,
-    /// Add a capability
+    /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_add: Vec<String>,
-    /// Drop a capability
+    /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_drop: Vec<String>,
-    /// Restart policy: no, always, unless-stopped, on-failure[:max]
+    /// Restart policy to apply when the container exits: no, always, unless-stopped or on-failure[:max]
     #[arg(long, value_name = "POLICY", value_parser = flags::restart)]
     pub restart: Option<RestartPolicy>,
-    /// Signal that asks the container to end
+    /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL")]
     pub stop_signal: Option<String>,
-    /// Seconds between that signal and SIGKILL; -1 for no end
+    /// Seconds to wait after the stop signal before sending SIGKILL; -1 waits indefinitely
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     pub stop_timeout: Option<i64>,
-    /// Entry for /etc/hosts
+    /// Add a custom host-to-IP mapping
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     pub add_host: Vec<HostEntry>,
-    /// Name server
+    /// Set custom DNS servers
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<std::net::IpAddr>,
-    /// Search domain
+    /// Set custom DNS search domains
     #[arg(long, value_name = "DOMAIN")]
     pub dns_search: Vec<String>,
-    /// resolv.conf option
+    /// Set DNS options
     #[arg(long, alias = "dns-opt", value_name = "OPTION")]
     pub dns_option: Vec<String>,
-    /// Kernel parameter of the container's namespaces
+    /// Set a namespaced kernel parameter (sysctl)
     #[arg(long, value_name = "KEY=VALUE")]
     pub sysctl: Vec<String>,
-    /// Resource limit: NAME=SOFT[:HARD]
+    /// Set a ulimit: NAME=SOFT[:HARD]
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     pub ulimit: Vec<(String, Ulimit)>,
     /// Size of /dev/shm
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     pub shm_size: Option<u64>,
-    /// Make a host device available: PATH[:PATH][:rwm], or a CDI device, vendor.com/class=name
+    /// Add a host device to the container: PATH[:PATH][:rwm], or a CDI device such as vendor.com/class=name
     #[arg(long, value_name = "DEVICE", value_parser = flags::device_flag)]
     pub device: Vec<flags::DeviceFlag>,
-    /// GPUs to use: all, a number, or "device=ID,…"
+    /// GPU devices to add to the container: all, a number, or "device=ID,…"
     #[arg(long, value_name = "GPUS", value_parser = flags::gpus)]
     pub gpus: Vec<DeviceRequest>,
-    /// Adjust the OOM killer's score
+    /// Adjust the container's OOM killer score
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,
-    /// Where output goes: json-file, local, journald, syslog, none
+    /// Logging driver for the container: json-file, local, journald, syslog or none
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
-    /// Option of the logging driver
+    /// Log driver options
     #[arg(long, value_name = "KEY=VALUE")]
     pub log_opt: Vec<String>,
-    /// Health check: a shell command
+    /// Shell command to run to check health
     #[arg(long, value_name = "COMMAND")]
     pub health_cmd: Option<String>,
-    /// Time between checks
+    /// Time between health checks
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_interval: Option<Duration>,
-    /// Time that a check may take
+    /// Maximum time to allow one health check to run
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_timeout: Option<Duration>,
-    /// Failures in a row that mean unhealthy
+    /// Consecutive failures needed to report unhealthy
     #[arg(long, value_name = "NUMBER")]
     pub health_retries: Option<u32>,
-    /// Time in which failures do not count
+    /// Start period during which failed health checks do not count
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_start_period: Option<Duration>,
-    /// Time between checks in that time
+    /// Time between health checks during the start period
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_start_interval: Option<Duration>,
-    /// No health check, not even the image's
+    /// Disable any health check, including the image's HEALTHCHECK
     #[arg(long, conflicts_with_all = ["health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period"])]
     pub no_healthcheck: bool,
-    /// Run the command below a first process that hands signals on and takes leave of orphans
+    /// Run an init inside the container that forwards signals and reaps processes
     #[arg(long)]
     pub init: bool,
     #[command(flatten)]
     pub streams: super::run::StreamArgs,
     #[command(flatten)]
     pub pull: crate::registry::PullFlags,
-    /// Namespaces, confinement, limits
+    /// Namespace, security and resource limit options
     #[command(flatten)]
     pub isolation: IsolationArgs,
-    /// Print help; -h is the host name here, as in Docker
+    /// Print help (-h sets the host name, as in Docker)
     #[arg(long, action = clap::ArgAction::Help)]
     pub help: Option<bool>,
-    /// Image, then the command and its arguments
+    /// Image, followed by the command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "IMAGE")]
     pub image_and_command: Vec<String>,
 }
 
 impl CreateArgs {
-    /// The request that these flags make; who is `detached` leaves the container alone once it runs.
+    /// Builds the create request from the flags. `detached` is whether the client will not attach to the container.
     pub fn request(self, detached: bool) -> Result<api::node::CreateContainerRequest> {
         let ports = self.ports()?;
         let network = self.network_mode()?;
@@ -327,7 +328,7 @@ impl CreateArgs {
             dns_options: self.dns_option,
             sysctls: flags::labels(&self.sysctl),
             ulimits: self.ulimit.into_iter().collect(),
-            // As in Docker none is the default: without a limit a container could fill the node's memory.
+            // As in Docker, 0 selects the default size. Without a limit, a container could fill the node's memory.
             shm_size: self.shm_size.filter(|size| *size > 0),
             devices,
             device_requests,

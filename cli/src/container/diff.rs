@@ -1,4 +1,4 @@
-//! `orca diff`: what a container has changed of its image's files.
+//! `orca diff`: lists the changes to a container's filesystem relative to its image.
 
 use api::files::{ChangeKind, ListChangesRequest};
 use clap::Args;
@@ -12,11 +12,11 @@ use crate::output::table::printable;
 /// Arguments of `orca diff`.
 #[derive(Debug, Args)]
 pub struct DiffArgs {
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
-/// Prints a line a change: A added, C changed, D deleted.
+/// Prints one line per change, marked A (added), C (changed) or D (deleted).
 pub async fn diff(host: &Host, args: DiffArgs) -> Result<()> {
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     let request = ListChangesRequest { container };

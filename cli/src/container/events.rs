@@ -23,24 +23,24 @@ use template::Value as Template;
 /// Arguments of `orca events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// From this time on: 10m, 2026-01-02T15:04:05Z, Unix seconds
+    /// Show all events created since this time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Until this time
+    /// Stream events until this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only those that fit: container=NAME, event=start, image=, label=, network=, node=, type=, volume=
+    /// Filter events by container, event, image, label, network, node, type or volume, such as event=start
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// json, or a Go template
+    /// Format the output: json or a Go template
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }
 
-/// So long nodes may take to tell what was before, for all of it to come in its order.
+/// How long to collect past events from the nodes so that they can be printed in time order.
 const GATHERED: Duration = Duration::from_millis(500);
 
-/// Prints what happens until the end that was asked for, or for ever.
+/// Prints events until the `--until` time, or indefinitely.
 pub async fn events(host: &Host, args: EventsArgs) -> Result<()> {
     let client = Client::connect(host).await?;
     let request = request(args.since.as_deref(), args.until.as_deref(), &args.filter)?;
@@ -65,7 +65,7 @@ pub async fn events(host: &Host, args: EventsArgs) -> Result<()> {
     Ok(())
 }
 
-/// Prints what nodes say; what comes with patience in the order in which it happened.
+/// Prints the cluster's events. Those that arrive within `sort_window` are sorted by time first.
 async fn of_cluster(mut items: mpsc::Receiver<Item>, format: &Format, patience: Duration) -> Result<()> {
     let past = gathered(&mut items, patience).await;
     past.iter().try_for_each(|event| format::write_safe(&shown(event, format)?))?;
@@ -75,7 +75,7 @@ async fn of_cluster(mut items: mpsc::Receiver<Item>, format: &Format, patience: 
     Ok(())
 }
 
-/// The events of this time, or until there are no more, by when they happened.
+/// Collects events until `sort_window` expires or the stream ends, and sorts them by time.
 async fn gathered(items: &mut mpsc::Receiver<Item>, patience: Duration) -> Vec<Event> {
     let mut events = Vec::new();
     let gather = async {
@@ -83,7 +83,7 @@ async fn gathered(items: &mut mpsc::Receiver<Item>, patience: Duration) -> Vec<E
             events.push(event);
         }
     };
-    // What comes later is told when it comes.
+    // Later events are printed as they arrive.
     let _ = tokio::time::timeout(patience, gather).await;
     events.sort_by_key(|event| event.at);
     events
@@ -98,7 +98,7 @@ async fn next(items: &mut mpsc::Receiver<Item>) -> Option<Event> {
     }
 }
 
-/// What to ask the daemon for.
+/// Builds an events request from the `--since`, `--until` and `--filter` values.
 pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> Result<EventsRequest> {
     let now = clock::now();
     let time = |flag: &'static str, text: Option<&str>| {
@@ -122,7 +122,7 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
 fn shown(event: &Event, format: &Format) -> Result<SafeText> {
     match format {
         Format::Json => Ok(SafeText::new(&format!("{}\n", docker_json(event)))),
-        // The whole event is JSON under the keys of the API, which are not those of Go.
+        // `{{json .}}` prints the API's JSON keys, which differ from the Go field names that templates use.
         Format::Template(text) if text.split_whitespace().collect::<String>() == "{{json.}}" => {
             Ok(SafeText::new(&format!("{}\n", docker_json(event))))
         }
@@ -134,12 +134,12 @@ fn shown(event: &Event, format: &Format) -> Result<SafeText> {
     }
 }
 
-/// Who tells of it, in Docker's words.
+/// Returns Docker's scope for an event: `local` or `swarm`.
 fn scope(event: &Event) -> &'static str {
     Kind::of_word(&event.r#type).map_or("local", Kind::scope)
 }
 
-/// The fields that templates know.
+/// Returns the event's fields under the names that Go templates use.
 fn docker_fields(event: &Event) -> Value {
     json!({
         "Status": event.action,
@@ -154,7 +154,7 @@ fn docker_fields(event: &Event) -> Value {
     })
 }
 
-/// `2026-11-27T15:04:05.000000000Z container start ID (image=busybox, name=c)`.
+/// Formats an event as a line, such as `2026-11-27T15:04:05.000000000Z container start ID (image=busybox, name=c)`.
 pub fn line(event: &Event) -> String {
     let mut attributes: Vec<String> = event.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
     attributes.sort_unstable();
@@ -163,7 +163,7 @@ pub fn line(event: &Event) -> String {
     printable(&format!("{at} {} {} {}{about}", event.r#type, event.action, event.id)) + "\n"
 }
 
-/// Docker's keys, those that it keeps for old clients too.
+/// Returns the event as Docker's JSON, including the legacy keys that Docker keeps for old clients.
 pub fn docker_json(event: &Event) -> Value {
     let mut value = json!({
         "Type": event.r#type,

@@ -1,4 +1,4 @@
-//! `orca exec` and the streams that `orca compose exec` shares with it.
+//! `orca exec`, and the exec logic shared with `orca compose exec`.
 
 use api::node::{ExecInput, ExecStart, exec_input};
 use clap::Args;
@@ -16,42 +16,42 @@ use crate::terminal;
 /// Arguments of `orca exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// Run in the background
+    /// Detached mode: run the command in the background
     #[arg(short, long)]
     detach: bool,
-    /// Pass standard input on
+    /// Keep standard input open and forward it to the command
     #[arg(short, long)]
     interactive: bool,
-    /// Allocate a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     tty: bool,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
     process: ProcessArgs,
-    /// Read variables from a file
+    /// Read environment variables from a file
     #[arg(long, value_name = "FILE")]
     env_file: Vec<std::path::PathBuf>,
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Program and its arguments
+    /// Command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// How a further process of a container is run.
+/// The process options shared by `orca exec` and `orca compose exec`.
 #[derive(Debug, Clone, Args)]
 pub struct ProcessArgs {
-    /// Set a variable
+    /// Set environment variables
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub env: Vec<String>,
-    /// User and group
+    /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     pub user: Option<String>,
-    /// Working directory
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
-    /// All capabilities
+    /// Give the command all capabilities
     #[arg(long)]
     pub privileged: bool,
 }
@@ -59,19 +59,19 @@ pub struct ProcessArgs {
 /// A process to run in a container.
 #[derive(Debug)]
 pub struct Exec {
-    /// Name or id.
+    /// The container's name or ID.
     pub container: String,
-    /// Program and its arguments.
+    /// The command and its arguments.
     pub command: Vec<String>,
-    /// How.
+    /// The environment, user, working directory and privileges of the process.
     pub process: ProcessArgs,
-    /// Do not wait for it.
+    /// Whether to return without waiting for the process.
     pub detach: bool,
-    /// Pass standard input on.
+    /// Whether to forward standard input.
     pub stdin: bool,
-    /// With a terminal.
+    /// Whether to allocate a pseudo-TTY.
     pub tty: bool,
-    /// Keys that let go of it.
+    /// The key sequence for detaching from the process.
     pub keys: KeyArgs,
 }
 
@@ -95,7 +95,8 @@ pub async fn exec(host: &Host, args: ExecArgs) -> Result<()> {
     run(&mut client, exec).await
 }
 
-/// Runs a process in a container and stays with it; its exit code is this command's.
+/// Runs a process in a container and attaches to it, unless it is detached. The command exits with the process's exit
+/// code.
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     let env = flags::environment(&exec.process.env, |key| std::env::var(key).ok()).map_err(|reason| Error::Flag {
         flag: "--env",
@@ -118,7 +119,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         pipes_ticket: offer.as_ref().map(|offer| offer.ticket.to_vec()).unwrap_or_default(),
     };
     let (inputs, requests) = mpsc::channel::<ExecInput>(8);
-    // The channel is new and empty.
+    // The channel is empty, so this cannot fail.
     let _ = inputs.try_send(ExecInput { input: Some(exec_input::Input::Start(start)) });
     let outputs = client.node.exec(ReceiverStream::new(requests)).await?.into_inner();
     if exec.detach {

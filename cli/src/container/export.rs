@@ -1,4 +1,4 @@
-//! `orca export`: a container's files as a tar.
+//! `orca export`: exports a container's filesystem as a tar archive.
 
 use std::path::{Path, PathBuf};
 
@@ -17,17 +17,17 @@ pub struct ExportArgs {
     /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
-/// Writes a container's files, without those of its volumes, as a tar.
+/// Exports a container's filesystem, excluding volumes, as a tar archive.
 pub async fn export(host: &Host, args: ExportArgs) -> Result<()> {
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     export_to(&mut client, container, args.output.as_deref()).await
 }
 
-/// Exports to a file, which is there only when it is whole, or to standard output.
+/// Exports a container to a file or to standard output. A regular file appears only once it is complete.
 pub async fn export_to(client: &mut Client, container: String, output: Option<&Path>) -> Result<()> {
     let Some(path) = output else {
         if terminal::stdout_is_terminal() {
@@ -38,7 +38,7 @@ pub async fn export_to(client: &mut Client, container: String, output: Option<&P
         }
         return pump(client, container, &mut tokio::io::stdout(), Path::new("standard output")).await;
     };
-    // Named pipes and devices are written as they are.
+    // Write directly to named pipes and devices, without a temporary file.
     if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         let mut file = open(path).await?;
         return pump(client, container, &mut file, path).await;

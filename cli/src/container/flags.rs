@@ -1,4 +1,5 @@
-//! The values of flags that describe a container: `-p`, `-e`, sizes, limits. All pure.
+//! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
+//! env and label files.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +11,8 @@ use model::{
     RestartPolicy, Ulimit,
 };
 
-/// `8080:80`, `127.0.0.1:53:53/udp`, `80`, `7000-7002:7000-7002`; of the node's ports 0 is any that is free.
+/// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
+/// selects any free port.
 pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
     let (rest, protocol) = with_protocol(value)?;
     let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
@@ -24,7 +26,7 @@ pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
     };
     let targets = port_range(target)?;
     let published = if matches!(published, "" | "0") { None } else { Some(port_range(published)?) };
-    // One port of the container's, a range of the node's: any that is free.
+    // A single container port with a range of host ports means any free host port in that range.
     let choose_from = published.clone().filter(|published| targets.len() == 1 && published.len() > 1);
     let published = if choose_from.is_some() { None } else { published };
     let choose_from = choose_from.map(|range| PortRange { first: *range.start(), last: *range.end() });
@@ -44,7 +46,7 @@ pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
     Ok(specs.collect())
 }
 
-/// Every `--publish` of a command.
+/// Parses all `--publish` values of a command and enforces the limit on the number of ports.
 pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     let mut all = Vec::new();
     for value in values {
@@ -55,13 +57,13 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     Ok(all)
 }
 
-/// `--expose 80`, `7000-7002/udp`.
+/// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
 pub fn exposed(value: &str) -> Result<Vec<String>, String> {
     let (range, protocol) = with_protocol(value)?;
     Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
 }
 
-/// What stands before the protocol, which is written in any case; by default TCP.
+/// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
 pub fn with_protocol(value: &str) -> Result<(&str, Protocol), String> {
     let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
     match protocol.to_ascii_lowercase().as_str() {
@@ -82,7 +84,7 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
     if first > last { Err(format!("{text:?}: the range is backwards")) } else { Ok(first..=last) }
 }
 
-/// A size: `512m`, `1.5g`, `1024` (bytes); powers of 1,024 as Docker has it.
+/// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let error = || format!("{text:?} is not a size: expected a number and one of b, k, m, g, t");
     let lower = text.trim().to_ascii_lowercase();
@@ -99,7 +101,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     if value.is_finite() && (0.0..1.8e19).contains(&value) { Ok(value as u64) } else { Err(error()) }
 }
 
-/// `--cpus 1.5` in billionths of a CPU; 0 is no limit.
+/// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
 pub fn nano_cpus(text: &str) -> Result<u64, String> {
     match text.parse::<f64>() {
         Ok(cpus) if (0.0..=1e6).contains(&cpus) => Ok((cpus * 1e9).round() as u64),
@@ -107,12 +109,13 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The time between the stop signal and SIGKILL in seconds; with a negative one there is no SIGKILL.
+/// Converts a stop timeout in seconds to the delay between the stop signal and SIGKILL. A negative value means that
+/// SIGKILL is never sent.
 pub fn grace(seconds: i64) -> Duration {
     u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
 }
 
-/// `--restart no|always|unless-stopped|on-failure[:max]`.
+/// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
 pub fn restart(text: &str) -> Result<RestartPolicy, String> {
     let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));
     let condition = match (name, max) {
@@ -129,7 +132,8 @@ pub fn restart(text: &str) -> Result<RestartPolicy, String> {
     Ok(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() })
 }
 
-/// `KEY=VALUE`, or `KEY` with the value that this process has for it (left out when it has none).
+/// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from this process's environment, and is
+/// omitted if it is not set there.
 pub fn environment(items: &[String], own: impl Fn(&str) -> Option<String>) -> Result<BTreeMap<String, String>, String> {
     let mut map = BTreeMap::new();
     for item in items {
@@ -148,15 +152,17 @@ pub fn environment(items: &[String], own: impl Fn(&str) -> Option<String>) -> Re
     Ok(map)
 }
 
-/// The variables that are named without a value, and have none here either: a container is not to have its image's.
+/// Returns the variables that are given without a value and are not set in this process either. The container must not
+/// inherit them from its image.
 pub fn unset(items: &[String], own: impl Fn(&str) -> Option<String>) -> Vec<String> {
     items.iter().filter(|item| !item.contains('=') && own(item).is_none()).cloned().collect()
 }
 
-/// The lines of a `--env-file`: `KEY=VALUE` as it stands, `#` comments, no quoting (Docker's rule).
+/// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
+/// line, and there is no quoting.
 pub fn env_file(text: &str) -> Result<Vec<String>, String> {
     let mut items = Vec::new();
-    // Editors of Windows put a mark before the first line.
+    // Windows editors put a byte order mark before the first line.
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
@@ -171,7 +177,7 @@ pub fn env_file(text: &str) -> Result<Vec<String>, String> {
     Ok(items)
 }
 
-/// The lines of several such files.
+/// Reads and parses several `--env-file` files, and returns their entries in order.
 pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     let mut items = Vec::new();
     for path in paths {
@@ -187,7 +193,7 @@ pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     Ok(items)
 }
 
-/// Labels of files, a line each, and of flags, which go before those.
+/// Merges the labels from `--label-file` files (one per line) and from `--label` flags. Flags take precedence.
 pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTreeMap<String, String>, Error> {
     let mut all = BTreeMap::new();
     for path in paths {
@@ -202,7 +208,7 @@ pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTre
     Ok(all)
 }
 
-/// `KEY=VALUE` or `KEY`.
+/// Parses `KEY=VALUE` and `KEY` items into a label map. A bare `KEY` gets an empty value.
 pub fn labels(items: &[String]) -> BTreeMap<String, String> {
     let pair = |item: &String| {
         let (key, value) = item.split_once('=').unwrap_or((item, ""));
@@ -211,7 +217,7 @@ pub fn labels(items: &[String]) -> BTreeMap<String, String> {
     items.iter().map(pair).collect()
 }
 
-/// `KEY[=VALUE]` of a label.
+/// Validates a `KEY[=VALUE]` label: the key must not be empty.
 pub fn label(item: &str) -> Result<String, String> {
     match item.split('=').next() {
         None | Some("") => Err("the label has no name".into()),
@@ -219,7 +225,7 @@ pub fn label(item: &str) -> Result<String, String> {
     }
 }
 
-/// `host:address` or `host=address`; `host-gateway` is the node.
+/// Parses an `--add-host` value: `host:address` or `host=address`. The address `host-gateway` refers to the host.
 pub fn extra_host(value: &str) -> Result<HostEntry, String> {
     let (host, address) = value.split_once('=').or_else(|| value.split_once(':')).ok_or("expected HOST:ADDRESS")?;
     let address = match address.trim_start_matches('[').trim_end_matches(']') {
@@ -229,7 +235,7 @@ pub fn extra_host(value: &str) -> Result<HostEntry, String> {
     Ok(HostEntry { host: host.to_owned(), address })
 }
 
-/// `nofile=1024:2048` or `nofile=1024`.
+/// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
 pub fn ulimit(value: &str) -> Result<(String, Ulimit), String> {
     let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("{text:?} is not a limit"));
@@ -237,16 +243,16 @@ pub fn ulimit(value: &str) -> Result<(String, Ulimit), String> {
     Ok((name.to_owned(), Ulimit { soft: number(soft)?, hard: number(hard)? }))
 }
 
-/// A device by path, or by its qualified name of the Container Device Interface.
+/// A `--device` value: a device path, or a qualified Container Device Interface (CDI) name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceFlag {
-    /// `/dev/source[:/dev/target][:rwm]`.
+    /// A device path: `/dev/source[:/dev/target][:rwm]`.
     Path(Device),
-    /// `vendor.com/class=name`.
+    /// A CDI name: `vendor.com/class=name`.
     Request(DeviceRequest),
 }
 
-/// `--device`.
+/// Parses a `--device` value.
 pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
     match DeviceRequest::cdi(value) {
         Some(request) => Ok(DeviceFlag::Request(request)),
@@ -254,7 +260,7 @@ pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
     }
 }
 
-/// `--gpus`: `all`, a number, or Docker's list, such as `"device=0,2",capabilities=utility`.
+/// Parses a `--gpus` value: `all`, a count, or Docker's field list, such as `"device=0,2",capabilities=utility`.
 pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
     let mut request = DeviceRequest { count: 1, ..DeviceRequest::default() };
     let mut counted = false;
@@ -294,7 +300,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
     Ok(request)
 }
 
-/// A line of comma-separated fields, some in double quotes, as Docker reads it.
+/// Splits a line into comma-separated fields as Docker does. A field in double quotes may contain commas.
 fn comma_separated(text: &str) -> Result<Vec<String>, String> {
     let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
     for c in text.chars() {
@@ -321,7 +327,7 @@ fn device(value: &str) -> Result<Device, String> {
     Ok(Device { source: source.into(), target: target.into(), permissions: permissions.into() })
 }
 
-/// A duration as Go writes it: `1m30s`, `500ms`, `1.5h`.
+/// Parses a Go duration such as `1m30s`, `500ms` or `1.5h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let error = || format!("{text:?} is not a duration such as 30s or 1m30s");
     let mut rest = text;

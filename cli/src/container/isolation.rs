@@ -1,4 +1,4 @@
-//! The flags of `run` and `create` that share, confine and limit, beyond the everyday ones of [`super::create`].
+//! Namespace, security and less common limit flags of `run` and `create`. The everyday flags are in [`super::create`].
 
 use clap::Args;
 use model::{
@@ -8,61 +8,61 @@ use model::{
 use super::flags;
 use crate::error::{Error, Result};
 
-/// Whose namespaces, which confinement, which limits.
+/// Namespace, security and resource limit options
 #[derive(Debug, Default, Args)]
 pub struct IsolationArgs {
-    /// Process namespace: host, or container:NAME
+    /// PID namespace to use: host or container:NAME
     #[arg(long, value_name = "MODE")]
     pid: Option<PidMode>,
-    /// IPC namespace: none, private, shareable, host, or container:NAME
+    /// IPC mode to use: none, private, shareable, host, or container:NAME
     #[arg(long, value_name = "MODE")]
     ipc: Option<IpcMode>,
-    /// Host name namespace: host
+    /// UTS namespace to use: host
     #[arg(long, value_name = "MODE")]
     uts: Option<NamespaceMode>,
-    /// User namespace: host
+    /// User namespace to use: host
     #[arg(long, value_name = "MODE")]
     userns: Option<NamespaceMode>,
-    /// Cgroup namespace: host or private
+    /// Cgroup namespace to use: host or private
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<CgroupnsMode>,
-    /// The cgroup that the container's is made in
+    /// Optional parent cgroup for the container
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
-    /// apparmor=PROFILE, label=…, no-new-privileges, seccomp=FILE|builtin|unconfined, systempaths=unconfined,
-    /// writable-cgroups=true
+    /// Security options: apparmor=PROFILE, label=…, no-new-privileges, seccomp=FILE|builtin|unconfined,
+    /// systempaths=unconfined, writable-cgroups=true
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Allow using devices: TYPE MAJOR:MINOR ACCESS
+    /// Add a rule to the cgroup allowed devices list: TYPE MAJOR:MINOR ACCESS
     #[arg(long, value_name = "RULE")]
     device_cgroup_rule: Vec<String>,
-    /// Runtime that makes the container
+    /// Runtime to use for this container
     #[arg(long, value_name = "NAME")]
     runtime: Option<String>,
-    /// How readily memory is swapped out, 0 to 100
+    /// Tune container memory swappiness (0 to 100)
     #[arg(long, value_name = "NUMBER", value_parser = swappiness, allow_hyphen_values = true)]
     memory_swappiness: Option<Swappiness>,
-    /// Wait instead of being killed when out of memory
+    /// Disable the OOM killer
     #[arg(long)]
     oom_kill_disable: bool,
-    /// Weight on one device: PATH:WEIGHT
+    /// Block IO weight (relative device weight): PATH:WEIGHT
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     blkio_weight_device: Vec<DeviceRate>,
-    /// Bytes read from a device in a second: PATH:BYTES
+    /// Limit read rate (bytes per second) from a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
     device_read_bps: Vec<DeviceRate>,
-    /// Bytes written to a device in a second: PATH:BYTES
+    /// Limit write rate (bytes per second) to a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
     device_write_bps: Vec<DeviceRate>,
-    /// Reads from a device in a second: PATH:NUMBER
+    /// Limit read rate (IO per second) from a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     device_read_iops: Vec<DeviceRate>,
-    /// Writes to a device in a second: PATH:NUMBER
+    /// Limit write rate (IO per second) to a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     device_write_iops: Vec<DeviceRate>,
 }
 
-/// -1 is Docker's word for "as the kernel has it".
+/// A `--memory-swappiness` value. `None` stands for Docker's -1, which keeps the kernel default.
 #[derive(Debug, Clone, Copy)]
 struct Swappiness(Option<u64>);
 
@@ -91,7 +91,7 @@ fn operations(text: &str) -> Result<DeviceRate, String> {
 }
 
 impl IsolationArgs {
-    /// Adds the limits that only a new container takes.
+    /// Extends `common` with the limits that can only be set when a container is created.
     pub fn limits(&self, common: Limits) -> Limits {
         Limits {
             memory_swappiness: self.memory_swappiness.and_then(|Swappiness(number)| number),
@@ -108,7 +108,7 @@ impl IsolationArgs {
         }
     }
 
-    /// Puts the rest into a spec.
+    /// Applies the namespace, security and runtime flags to `spec`.
     pub fn apply(self, spec: &mut model::ContainerSpec) -> Result<()> {
         spec.security = self.security()?;
         spec.pid = self.pid.unwrap_or_default();

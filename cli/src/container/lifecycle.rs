@@ -1,6 +1,6 @@
 //! `orca start|stop|restart|kill|wait`.
 //!
-//! A container of a service is steered through its task, so that the cluster knows what the user wants of it.
+//! A service's container is controlled through its task, so that the managers record the desired state.
 
 use std::time::Duration;
 
@@ -20,31 +20,30 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::human::is_up;
 
-/// Containers by name.
+/// A list of containers
 #[derive(Debug, Args)]
 pub struct Names {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
 impl Names {
-    /// What was given.
     pub fn names(&self) -> &[String] {
         &self.containers
     }
 }
 
-/// Containers by name, and how they are asked to end.
+/// Arguments of `orca stop` and `orca restart`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
-    /// Seconds between the signal and SIGKILL; -1 for no end
+    /// Seconds to wait before killing the container (-1 to wait indefinitely)
     #[arg(short, long, alias = "time", value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Signal to send
+    /// Signal to send to the container
     #[arg(short, long)]
     signal: Option<String>,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
@@ -52,15 +51,15 @@ pub struct StopArgs {
 /// Arguments of `orca start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
-    /// Join the container's output and signals to this terminal
+    /// Attach STDOUT/STDERR and forward signals
     #[arg(short, long)]
     attach: bool,
-    /// Join its input too
+    /// Attach container's STDIN
     #[arg(short, long)]
     interactive: bool,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
@@ -68,18 +67,19 @@ pub struct StartArgs {
 /// Arguments of `orca kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// Signal to send
+    /// Signal to send to the container
     #[arg(short, long, default_value = "SIGKILL")]
     signal: String,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
-/// How many containers are seen to at once, as Docker does. What is started comes one after another: it may need what was named before.
+/// The maximum number of containers processed concurrently, as in Docker. Containers are started one at a time instead,
+/// because each may depend on those named before it.
 pub const AT_ONCE: usize = 50;
 
-/// Does one thing to each container, prints the names of those that it worked for, and tells each failure, in the order of the names.
+/// Runs `action` on each named container. Prints the name on success and the error on failure, in the order of `names`.
 pub async fn each<F>(host: &Host, names: &[String], verb: &str, at_once: usize, action: F) -> Result<()>
 where
     F: AsyncFn(&mut Client, Container) -> Result<()>,
@@ -94,7 +94,8 @@ where
     tell(verb, stream::iter(names).zip(done.buffered(at_once))).await
 }
 
-/// Prints the names of those that it worked for, and tells each failure.
+/// Prints the container name for each success and an error message for each failure. Returns exit code 1 if any
+/// operation failed.
 pub async fn tell<'a>(verb: &str, done: impl Stream<Item = (&'a String, Result<()>)>) -> Result<()> {
     let mut done = std::pin::pin!(done);
     let mut failures = 0;
@@ -110,7 +111,7 @@ pub async fn tell<'a>(verb: &str, done: impl Stream<Item = (&'a String, Result<(
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// One container.
+/// Inspects a container by name or ID, without computing its size.
 pub async fn inspect(client: &mut Client, name: &str) -> Result<Container> {
     let request = InspectContainerRequest { container: name.into(), size: false };
     Ok(client.node.inspect_container(request).await?.into_inner())
@@ -120,7 +121,7 @@ fn phase(container: &Container) -> ContainerPhase {
     container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
 }
 
-/// `orca start`.
+/// Runs `orca start`.
 pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
     if args.attach || args.interactive {
         return start_joined(host, &args).await;
@@ -129,7 +130,7 @@ pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
         if is_up(&container) && phase(&container) != ContainerPhase::Paused {
             return Ok(());
         }
-        // Of a paused one its node says so.
+        // A paused container goes to the node API, which reports that it is paused.
         match task_of(&container).filter(|_| !is_up(&container)) {
             Some(task) => intent(client, task, starts(&container), &container).await,
             None => {
@@ -141,7 +142,7 @@ pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
     .await
 }
 
-/// Starts one container and stays with it to its end.
+/// Starts one container and stays attached until it exits.
 async fn start_joined(host: &Host, args: &StartArgs) -> Result<()> {
     let [name] = &args.containers[..] else {
         return Err(Error::Unsupported {
@@ -161,19 +162,19 @@ async fn start_joined(host: &Host, args: &StartArgs) -> Result<()> {
     attach::to(&mut client, &container, start, &args.keys, true).await
 }
 
-/// Nanoseconds of a `--timeout`.
+/// Converts a `--timeout` value from seconds to nanoseconds.
 fn grace(seconds: Option<i64>) -> Option<u64> {
     seconds.map(|seconds| nanos(flags::grace(seconds)))
 }
 
-/// `orca stop`.
+/// Runs `orca stop`.
 pub async fn stop(host: &Host, args: StopArgs) -> Result<()> {
     let timeout = grace(args.timeout);
     let as_usual = timeout.is_none() && args.signal.is_none();
     each(host, &args.containers, "stop", AT_ONCE, async |client, container| {
         let stop = StopContainerRequest { container: container.id.clone(), timeout, signal: args.signal.clone() };
         match task_of(&container) {
-            // An intent carries neither signal nor time: the container is ended with these first.
+            // An intent has no signal or timeout, so stop the container with those options first.
             Some(task) if !as_usual => {
                 client.node.stop_container(stop).await?;
                 set_intent(client, task, IntentAction::Stop).await
@@ -192,12 +193,13 @@ pub async fn stop(host: &Host, args: StopArgs) -> Result<()> {
     .await
 }
 
-/// `orca restart`.
+/// Runs `orca restart`.
 pub async fn restart(host: &Host, args: StopArgs) -> Result<()> {
     let timeout = grace(args.timeout);
     let as_usual = timeout.is_none() && args.signal.is_none();
     each(host, &args.containers, "restart", 1, async |client, container| match task_of(&container) {
-        // One that runs keeps its intent, which carries neither signal nor time.
+        // An intent has no signal or timeout. If either is given, restart a running container directly and leave its
+        // intent unchanged.
         Some(task) if as_usual || !is_up(&container) => intent(client, task, IntentAction::Restart, &container).await,
         _ => {
             let signal = args.signal.clone();
@@ -208,7 +210,7 @@ pub async fn restart(host: &Host, args: StopArgs) -> Result<()> {
     .await
 }
 
-/// `orca kill`.
+/// Runs `orca kill`.
 pub async fn kill(host: &Host, args: KillArgs) -> Result<()> {
     each(host, &args.containers, "kill", AT_ONCE, async |client, container| {
         let kill = KillContainerRequest { container: container.id, signal: args.signal.clone() };
@@ -218,7 +220,7 @@ pub async fn kill(host: &Host, args: KillArgs) -> Result<()> {
     .await
 }
 
-/// `orca wait`: prints the exit codes, in the order of the names.
+/// Runs `orca wait`. Prints the exit codes in the order in which the containers were named.
 pub async fn wait(host: &Host, args: Names) -> Result<()> {
     let client = Client::connect(host).await?;
     let waits: Vec<_> = args
@@ -227,7 +229,7 @@ pub async fn wait(host: &Host, args: Names) -> Result<()> {
         .map(|container| {
             let mut node = client.node.clone();
             let wait = WaitContainerRequest { container, condition: WaitCondition::NotRunning.into() };
-            // All at once: a container that removes itself would be gone when its turn comes.
+            // Wait concurrently: an auto-removed container could be deleted before its turn.
             tokio::spawn(async move { node.wait_container(wait).await })
         })
         .collect();
@@ -260,17 +262,19 @@ async fn set_intent(client: &mut Client, task: String, action: IntentAction) -> 
     Ok(())
 }
 
-/// How a task is told to begin. What has just ended by itself may still run as far as the managers know: they make up for a restart that the
-/// end has crossed, and see nothing new in a start.
+/// Returns the action that starts a container's task.
+///
+/// The managers may still consider a container running just after it has exited on its own. They would treat `Start` as
+/// a no-op, but they handle a `Restart` that races with the exit.
 fn starts(container: &Container) -> IntentAction {
     let has_ended = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
     if has_ended { IntentAction::Restart } else { IntentAction::Start }
 }
 
-/// How long a container may take to do what its task is told; the daemon's own deadlines are shorter.
+/// The maximum time to wait for a container to act on its task's intent. The daemon's own deadlines are shorter.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Tells the task, then waits until its container has begun another run, be that over already.
+/// Sets the task's intent, then waits until its container has started again, even if it has since exited.
 async fn intent(client: &mut Client, task: String, action: IntentAction, container: &Container) -> Result<()> {
     let begun = |container: &Container| container.status.as_ref().map_or(0, |status| status.started_at);
     let ended = |container: &Container| container.status.as_ref().map_or(0, |status| status.finished_at);
@@ -282,7 +286,8 @@ async fn intent(client: &mut Client, task: String, action: IntentAction, contain
         if ![0, before].contains(&begun(&now)) {
             return Ok(());
         }
-        // What had gone wrong before is no answer: the next task takes the container over first, or another run fails.
+        // Ignore an error left by an earlier run. An error counts once a new task has adopted the container or another
+        // run has failed.
         let is_new = now.task != container.task || now.error != container.error || ended(&now) != ended(container);
         if let Some(error) = now.error.filter(|error| is_new && !error.is_empty()) {
             return Err(Error::NotConverged(error));

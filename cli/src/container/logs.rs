@@ -1,4 +1,4 @@
-//! `orca logs`.
+//! The `orca logs` command.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,22 +13,22 @@ use crate::clock;
 use crate::elsewhere;
 use crate::error::{Error, Result};
 
-/// Which lines.
+/// Options that select log lines
 #[derive(Debug, Clone, Args)]
 pub struct LogsFlags {
-    /// Go on with what is written next
+    /// Follow log output
     #[arg(short, long)]
     pub follow: bool,
-    /// Only the last lines: a number, or all
+    /// Number of lines to show from the end of the logs, or all
     #[arg(short = 'n', long, default_value = "all")]
     pub tail: String,
-    /// Only lines since a time, or since a duration ago
+    /// Show logs since a timestamp (e.g. 2013-01-02T13:23:37Z) or relative time (e.g. 42m)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Only lines until a time, or until a duration ago
+    /// Show logs before a timestamp (e.g. 2013-01-02T13:23:37Z) or relative time (e.g. 42m)
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
 }
@@ -38,15 +38,15 @@ pub struct LogsFlags {
 pub struct LogsArgs {
     #[command(flatten)]
     flags: LogsFlags,
-    /// Show the labels, variables and tag that belong to each line
+    /// Show extra details for each line: labels, environment variables and tag
     #[arg(long)]
     details: bool,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
 impl LogsFlags {
-    /// The request for one container.
+    /// Builds the logs request for a container from these flags.
     pub fn request(&self, container: String) -> Result<LogsRequest> {
         let now = clock::now();
         let time = |flag, text: &Option<String>| match text {
@@ -80,7 +80,8 @@ impl LogsFlags {
     }
 }
 
-/// Resolves when nothing can be written any more that is from before this time; without one never.
+/// Sleeps until the `--until` time has passed, after which no matching line can be written. Never completes if `until`
+/// is `None`.
 pub async fn over(until: Option<i64>) {
     match until {
         Some(until) => tokio::time::sleep(Timestamp(until).since(clock::now())).await,
@@ -88,13 +89,13 @@ pub async fn over(until: Option<i64>) {
     }
 }
 
-/// Prints the output of one container, each stream on its own.
+/// Prints a container's logs, keeping stdout and stderr separate.
 pub async fn logs(host: &Host, args: LogsArgs) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     let request = LogsRequest { container, ..request };
     let mut batches = client.node.read_logs(request).await?.into_inner();
-    // Not through std's handles: standard output would look for lines in what is whole lines already.
+    // Bypass std's handles: line-buffered stdout would scan for newlines in data that is already whole lines.
     let (mut stdout, mut stderr) = (file(std::io::stdout())?, file(std::io::stderr())?);
     while let Some(batch) = batches.message().await? {
         for run in batch.runs {
@@ -107,7 +108,7 @@ pub async fn logs(host: &Host, args: LogsArgs) -> Result<()> {
     Ok(())
 }
 
-/// A standard stream as a file.
+/// Duplicates a standard stream as an unbuffered `File`.
 fn file(stream: impl AsFd) -> Result<File> {
     let owned = stream.as_fd().try_clone_to_owned();
     owned.map(File::from).map_err(|source| Error::Terminal { action: "write the container's output", source })

@@ -1,4 +1,5 @@
-//! Verbs for containers: `orca run|ps|logs|exec|attach|stop|start|restart|kill|pause|rm|inspect|wait|cp|diff|export|commit|…`.
+//! Container commands: `orca
+//! run|ps|logs|exec|attach|stop|start|restart|kill|pause|rm|inspect|wait|cp|diff|export|commit|…`.
 
 pub mod attach;
 mod cidfile;

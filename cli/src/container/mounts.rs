@@ -1,4 +1,4 @@
-//! `--mount`, `-v`, `--tmpfs` and `--volumes-from`. Pure.
+//! Parsers for `--mount`, `-v`, `--tmpfs` and `--volumes-from`. Pure.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_
 
 use super::flags::bytes;
 
-/// `-v NAME:/path[:ro]`, `-v /host:/path`, `-v ./relative:/path`, `-v /anonymous`.
+/// Parses a `-v` value: `NAME:/path[:ro]`, `/host:/path`, `./relative:/path` or `/anonymous`.
 pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, String> {
     let parts: Vec<&str> = value.split(':').collect();
     let (source, target, options) = match parts[..] {
@@ -44,7 +44,7 @@ fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSourc
 }
 
 fn named(name: Option<&str>) -> Result<MountSource, String> {
-    // What a template of a service makes is checked where it is known; elsewhere it is no name.
+    // A service template is validated later, once it is expanded. Outside a service it is rejected as an invalid name.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {
         model::check_object_name("volume", name).map_err(|error| error.to_string())?;
     }
@@ -60,7 +60,7 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
         // Hints for Docker Desktop's file sharing; on Linux every mount is consistent.
         ("consistent" | "cached" | "delegated" | "default", _) => {}
         ("nocopy", MountSource::Volume { no_copy, .. }) => *no_copy = true,
-        // A volume is made by Orca and has the label of its containers.
+        // Orca creates the volume and already gives it the SELinux label of its containers.
         ("z" | "Z", MountSource::Volume { .. }) => {}
         ("z", MountSource::Bind { relabel, .. }) => *relabel = Some(Relabel::Shared),
         ("Z", MountSource::Bind { relabel, .. }) => *relabel = Some(Relabel::Private),
@@ -75,7 +75,7 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// `--tmpfs /run:size=64m,mode=1777,exec`.
+/// Parses a `--tmpfs` value such as `/run:size=64m,mode=1777,exec`.
 pub fn tmpfs(value: &str) -> Result<Mount, String> {
     let (target, options) = value.split_once(':').unwrap_or((value, ""));
     let target = checked_target(target)?;
@@ -99,7 +99,7 @@ fn octal(digits: &str) -> Result<u32, String> {
     mode.ok_or_else(|| format!("mode {digits:?} is not octal"))
 }
 
-/// `--volumes-from CONTAINER[:ro|rw]`.
+/// Parses a `--volumes-from` value: `CONTAINER[:ro|rw]`.
 pub fn volumes_from(value: &str) -> Result<Mount, String> {
     let (container, read_only) = match value.rsplit_once(':') {
         None => (value, false),
@@ -114,7 +114,7 @@ pub fn volumes_from(value: &str) -> Result<Mount, String> {
     Ok(Mount { target: String::new(), read_only, source })
 }
 
-/// The fields of one `--mount`.
+/// The fields of a `--mount` value.
 #[derive(Debug, Default)]
 struct Long {
     kind: String,
@@ -124,7 +124,8 @@ struct Long {
     options: Vec<(String, String)>,
 }
 
-/// `--mount type=bind,source=/host,target=/path,readonly`: a line of comma-separated fields, quoted as in CSV.
+/// Parses a `--mount` value such as `type=bind,source=/host,target=/path,readonly`. Fields are comma-separated and
+/// quoted as in CSV.
 pub fn long(value: &str, working_directory: &Path) -> Result<Mount, String> {
     let mut long = Long { kind: "volume".into(), ..Long::default() };
     for field in model::csv::fields(value)? {
@@ -227,7 +228,8 @@ fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Resul
     Ok(source)
 }
 
-/// `--volume-driver`, `volume-driver=`, `volume create --driver`: there is one.
+/// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
+/// supported.
 pub fn driver(name: &str) -> Result<(), String> {
     if matches!(name, "" | "local") {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Containers of Compose projects that are to go. Their service would make them anew, so it goes with them; the next `up` makes both.
+//! Removal of containers that belong to Compose projects. The service would recreate a removed container, so it is
+//! removed together with its containers. The next `up` creates both again.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,11 @@ use crate::error::{Error, Result};
 use crate::output::human::is_up;
 use crate::{compose, service};
 
-/// A service of a project, with all of its containers and those of its steps.
+/// A project's service with all of its containers, including those of its `pre_start` steps.
 pub type Whole<'a> = (&'a Service, Vec<&'a Container>);
 
-/// The services of projects of which every container is chosen. Steps go with the service that they are of.
+/// Returns the project services whose containers are all selected. `pre_start` steps are grouped with the service that
+/// they belong to.
 pub fn whole<'a>(
     services: &'a [Service],
     containers: &'a [Container],
@@ -44,12 +46,12 @@ pub fn whole<'a>(
     found
 }
 
-/// Removes services, and returns when their containers are gone; what still runs of them is killed.
+/// Removes services and waits until their containers are deleted. Running containers are killed.
 pub async fn remove(client: &mut Client, services: &[Whole<'_>], volumes: bool) -> Result<()> {
     let containers = || services.iter().flat_map(|(_, containers)| containers);
     for container in containers().filter(|container| is_up(container)) {
         let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
-        // One that has just ended by itself is what is wanted.
+        // The kill fails if the container has just exited, which is the desired result.
         let _ = client.node.kill_container(kill).await;
     }
     let mut stacks: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -70,7 +72,7 @@ pub async fn remove(client: &mut Client, services: &[Whole<'_>], volumes: bool) 
     compose::remove_anonymous(client, anonymous).await
 }
 
-/// Removes the services of projects that rest and whose containers are all chosen; these containers.
+/// Removes the stopped project services whose containers are all selected. Returns the removed containers.
 pub async fn prune(
     client: &mut Client,
     containers: &[Container],
@@ -88,14 +90,15 @@ pub async fn prune(
     Ok(found.into_iter().flat_map(|(_, containers)| containers).cloned().collect())
 }
 
-/// Whether nothing of a service runs, nor will unless a user wants it to.
+/// Returns whether a service has no running tasks and will start none without user action.
 fn rests(service: &Service, tasks: &[Task]) -> bool {
     let is_done = |task: &Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed);
     let mut own = tasks.iter().filter(|task| task.service == service.id);
     own.all(|task| task.spec_version == service.spec_version && (task.intent.stopped || is_done(task)))
 }
 
-/// Why a container of a service cannot go by itself.
+/// Returns the error that explains why a Compose service's container cannot be removed on its own, or `None` for any
+/// other container.
 pub fn refuse(container: &Container) -> Option<Error> {
     container.task.as_ref()?;
     let project = container.labels.get("com.docker.compose.project")?;

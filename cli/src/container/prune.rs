@@ -1,4 +1,4 @@
-//! `orca container prune`.
+//! The `orca container prune` command.
 
 use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
@@ -15,27 +15,27 @@ use crate::terminal;
 /// Arguments of `orca container prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Only those that fit: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
+    /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
 }
 
-/// What may go.
+/// The conditions that a container must meet to be pruned.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// Made before.
+    /// Matches only containers created before this time.
     until: Option<Timestamp>,
-    /// With these labels.
+    /// Labels that a container must have.
     labels: Vec<String>,
-    /// Without these.
+    /// Labels that a container must not have.
     not_labels: Vec<String>,
 }
 
 impl Wanted {
-    /// Reads the filters.
+    /// Parses the `--filter` values.
     pub fn parse(filters: &[String], now: Timestamp) -> Result<Self> {
         let mut wanted = Self::default();
         for filter in filters {
@@ -51,7 +51,7 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Whether a container does not run, and fits.
+    /// Returns whether a container is stopped and matches the filter.
     pub fn fits(&self, container: &Container) -> bool {
         let labelled = |label: &String| match label.split_once('=') {
             Some((key, value)) => container.labels.get(key).is_some_and(|found| found == value),
@@ -64,7 +64,7 @@ impl Wanted {
     }
 }
 
-/// Removes containers that do not run.
+/// Removes stopped containers.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let wanted = Wanted::parse(&filters, clock::now())?;
@@ -76,7 +76,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
 }
 
-/// Removes the containers that fit and lists their ids; how many bytes they had written.
+/// Removes the matching containers and prints their IDs. Returns the total size of their writable layers in bytes.
 pub async fn run(client: &mut Client, wanted: &Wanted) -> Result<u64> {
     let request = ListContainersRequest { all: true, size: true, ..ListContainersRequest::default() };
     let containers = client.node.list_containers(request).await?.into_inner().containers;
@@ -86,7 +86,7 @@ pub async fn run(client: &mut Client, wanted: &Wanted) -> Result<u64> {
             reclaimed += gone.iter().filter_map(|container| container.size_rw).sum::<u64>();
             removed.extend(gone.into_iter().map(|container| container.id));
         }
-        // Without managers nobody knows what is to run again.
+        // Without a manager, the CLI cannot determine which service containers will be restarted.
         Err(error) => eprintln!("orca: containers of services stay: {error}"),
     }
     let own = containers.into_iter().filter(|container| container.task.is_none());
@@ -97,7 +97,7 @@ pub async fn run(client: &mut Client, wanted: &Wanted) -> Result<u64> {
                 reclaimed += container.size_rw.unwrap_or(0);
                 removed.push(container.id);
             }
-            // It was started, or removed by somebody else, meanwhile.
+            // Another client started or removed the container in the meantime.
             Err(status) => eprintln!("orca: cannot remove {}: {}", container.name, status.message()),
         }
     }

@@ -1,4 +1,4 @@
-//! `orca ps`.
+//! The `orca ps` command.
 
 use api::node::{Container, ListContainersRequest, ListImagesRequest};
 use clap::Args;
@@ -19,28 +19,28 @@ use template::Value;
 /// Arguments of `orca ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Also containers that do not run
+    /// Show all containers (default shows just running)
     #[arg(short, long)]
     all: bool,
-    /// Only containers that fit, such as status=exited or label=KEY
+    /// Filter output based on conditions provided, such as status=exited or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Only the newest so many, in all states
+    /// Show the n last created containers (includes all states)
     #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = -1, allow_negative_numbers = true)]
     last: i64,
-    /// Only the newest, in all states
+    /// Show the latest created container (includes all states)
     #[arg(short, long)]
     latest: bool,
-    /// Do not shorten
+    /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Only display container IDs
     #[arg(short, long)]
     quiet: bool,
-    /// How much each has written
+    /// Display total file sizes
     #[arg(short, long)]
     size: bool,
 }
@@ -49,7 +49,7 @@ const HEADERS: &[(&str, &str)] = &[("ID", "CONTAINER ID"), ("RunningFor", "CREAT
 const KIND: &str = "*formatter.ContainerContext";
 const COLUMNS: &str = "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}";
 
-/// Lists containers, the newest first.
+/// Lists containers, newest first.
 pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
     let last = if args.latest && args.last == -1 { 1 } else { args.last };
     let last = usize::try_from(last).ok().filter(|last| *last > 0);
@@ -77,18 +77,18 @@ pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
     Listing { kind: KIND, headers: HEADERS, columns: if args.size { &columns } else { COLUMNS } }.print(&format, &rows)
 }
 
-/// A row, with its labels.
+/// Returns a container's table row as a template value that includes its labels.
 pub fn value(container: &Container, now: Timestamp, whole: bool) -> Value {
     let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     Value::row(&row(container, now, whole), labels)
 }
 
-/// The image as the user named it.
+/// Returns the image reference as the user specified it.
 pub fn image(container: &Container) -> String {
     container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default()
 }
 
-/// The STATUS column.
+/// Returns the text of the STATUS column.
 pub fn status(container: &Container, now: Timestamp) -> String {
     container.status.as_ref().map_or_else(|| "Created".into(), |status| human::status(status, now))
 }
@@ -97,7 +97,7 @@ fn short(id: &str, whole: bool) -> String {
     if whole { id.into() } else { id.chars().take(12).collect() }
 }
 
-/// Docker's keys for one container.
+/// Returns the fields that Docker's `ps --format` provides for a container.
 pub fn row(container: &Container, now: Timestamp, whole: bool) -> Json {
     let created = Timestamp(container.created_at);
     let attached = container.attachments.iter().map(|attachment| attachment.network.as_str());
@@ -130,7 +130,8 @@ pub fn row(container: &Container, now: Timestamp, whole: bool) -> Json {
     })
 }
 
-/// `2B (virtual 4.3MB)`: what it has written, and that with its image.
+/// Formats the SIZE column, such as `2B (virtual 4.3MB)`: the size of the writable layer, then the total including the
+/// image.
 fn size(container: &Container) -> String {
     let written = human::size(container.size_rw.unwrap_or(0));
     match container.size_root_fs {

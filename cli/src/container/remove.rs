@@ -1,4 +1,4 @@
-//! `orca rm`.
+//! The `orca rm` command.
 
 use std::collections::BTreeSet;
 
@@ -16,18 +16,18 @@ use crate::service;
 /// Arguments of `orca rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// End containers that run
+    /// Force the removal of a running container (uses SIGKILL)
     #[arg(short, long)]
     force: bool,
-    /// Remove their anonymous volumes too
+    /// Remove anonymous volumes associated with the container
     #[arg(short, long)]
     volumes: bool,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
-/// Removes each container, prints the names of those that are gone, and tells each failure.
+/// Removes the named containers. Prints the name of each removed container and reports each failure.
 pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let (mut found, mut failures) = (Vec::new(), 0);
@@ -38,7 +38,7 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     for name in &args.containers {
         match inspect(&mut client, name).await {
             Ok(container) => found.push((name, container)),
-            // As in Docker it is no failure of `rm --force` that there is nothing to remove.
+            // As in Docker, `rm --force` succeeds if the container does not exist.
             Err(Error::Daemon { message, missing: true, .. }) if args.force => eprintln!("orca: {message}"),
             Err(error) => failed(name, error),
         }
@@ -57,7 +57,8 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
 }
 
-/// Removes those of these containers that are all that a service of a Compose project has, with that service; their ids.
+/// Removes each Compose service whose containers are all in `named`, together with those containers. Returns the IDs of
+/// the removed containers.
 async fn with_services<'a>(
     client: &mut Client,
     named: impl Iterator<Item = &'a Container>,
@@ -77,7 +78,7 @@ async fn with_services<'a>(
 }
 
 async fn by_itself(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
-    // Of one that runs its node says so, unless it is to go all the same.
+    // Without `--force`, let the node reject a running container with its own error.
     if let Some(refusal) = projects::refuse(&container).filter(|_| args.force || !is_up(&container)) {
         return Err(refusal);
     }

@@ -1,4 +1,4 @@
-//! `orca run` and `orca create`.
+//! The `orca run` and `orca create` commands.
 
 use api::node::{AttachStart, CreateContainerRequest, RemoveContainerRequest, StartContainerRequest};
 use clap::Args;
@@ -16,7 +16,7 @@ use crate::{registry, terminal};
 /// Arguments of `orca run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run in the background and print the container's id
+    /// Run container in background and print container ID
     #[arg(short, long, conflicts_with = "attach")]
     detach: bool,
     #[command(flatten)]
@@ -27,19 +27,19 @@ pub struct RunArgs {
     create: CreateArgs,
 }
 
-/// Which streams of a new container are joined to this terminal, and where its id is written.
+/// Options for attaching to a new container and recording its ID
 #[derive(Debug, Args)]
 pub struct StreamArgs {
-    /// Join only these streams: stdin, stdout, stderr
+    /// Attach only to these streams: stdin, stdout, stderr
     #[arg(short, long, value_name = "STREAM", value_parser = ["stdin", "stdout", "stderr"], ignore_case = true)]
     pub attach: Vec<String>,
-    /// Write the container's id to this file, which must not exist
+    /// Write the container ID to the file, which must not exist
     #[arg(long, value_name = "FILE")]
     pub cidfile: Option<std::path::PathBuf>,
 }
 
 impl StreamArgs {
-    /// What this client does beside the making of a container; one that is `detached` leaves it alone.
+    /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
     pub fn maker(&self, interactive: bool, detached: bool) -> Maker {
         let joins = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
         let all = !detached && self.attach.is_empty();
@@ -53,7 +53,7 @@ impl StreamArgs {
     }
 }
 
-/// Makes a container and prints its id.
+/// Creates a container and prints its ID.
 pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
     let (cidfile, pull) = (args.streams.cidfile.clone(), args.pull.clone());
     let request = args.request(false)?;
@@ -63,7 +63,8 @@ pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
     format::write(&format!("{id}\n"))
 }
 
-/// Makes a container, with the user's proxies where it has none; its warnings are told, its id is written down.
+/// Creates a container, prints the daemon's warnings and writes the ID to `cidfile`. Adds the user's proxy settings as
+/// environment variables unless the request already sets or unsets them.
 async fn make(
     client: &mut Client,
     mut request: CreateContainerRequest,
@@ -86,7 +87,8 @@ async fn make(
     Ok(reply.id)
 }
 
-/// Makes a container, starts it and, unless detached, stays with it to its end; its exit code is this command's.
+/// Creates and starts a container. Unless detached, stays attached until the container exits, then exits with its exit
+/// code.
 pub async fn run(host: &Host, args: RunArgs) -> Result<()> {
     let streams = &args.create.streams;
     let Maker { stdout, stderr, .. } = streams.maker(args.create.interactive, args.detach);
@@ -126,7 +128,7 @@ pub async fn run(host: &Host, args: RunArgs) -> Result<()> {
 
 async fn join(client: &mut Client, id: &str, options: stream::Options) -> Result<Option<i32>> {
     if !options.stdout && !options.stderr {
-        // Nothing else will be seen of it.
+        // No output is attached, so print the ID instead.
         format::write(&format!("{id}\n"))?;
     }
     let start = AttachStart {
@@ -139,8 +141,8 @@ async fn join(client: &mut Client, id: &str, options: stream::Options) -> Result
     attach::join(client, start, options).await
 }
 
-/// Removes a container that could not be started and is to go at its end. One that runs, though this command cannot stay with it, goes on
-/// to that end.
+/// Removes an auto-remove container that failed to start. If only attaching failed and the container is running, it
+/// keeps running until it exits.
 pub async fn discard(client: &mut Client, auto_remove: bool, id: &str) {
     if auto_remove {
         let remove = RemoveContainerRequest { container: id.into(), force: false, volumes: true };

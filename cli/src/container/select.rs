@@ -1,4 +1,4 @@
-//! Which containers `orca ps` lists. Pure.
+//! Filters that select the containers listed by `orca ps`. Pure.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::filter::Filters;
 use crate::output::human;
 
-/// What can be filtered by.
+/// The supported `--filter` keys.
 pub const KEYS: &[&str] = &[
     "ancestor",
     "before",
@@ -28,19 +28,18 @@ pub const KEYS: &[&str] = &[
     "volume",
 ];
 
-/// Which containers are wanted.
+/// The criteria for listing containers.
 #[derive(Debug)]
 pub struct Selection {
-    /// Also those that do not run.
+    /// Whether to include stopped containers.
     pub all: bool,
-    /// Only the newest so many, running or not.
+    /// Limits the list to this many of the newest containers, in any state.
     pub last: Option<usize>,
-    /// Conditions.
     pub filters: Filters,
 }
 
 impl Selection {
-    /// Refuses values that there are not.
+    /// Validates the filter values.
     pub fn check(&self) -> Result<()> {
         let states = ["created", "running", "paused", "restarting", "removing", "exited", "dead"];
         self.filters.only("status", &states)?;
@@ -61,12 +60,12 @@ impl Selection {
         Ok(())
     }
 
-    /// Whether containers that do not run must be asked for.
+    /// Returns whether stopped containers must be requested from the daemon.
     pub fn needs_all(&self) -> bool {
         self.all || self.last.is_some() || !self.filters.is_empty()
     }
 
-    /// The wanted ones of all containers, the newest first.
+    /// Returns the matching containers, newest first.
     pub fn of(&self, mut containers: Vec<Container>, images: &[Image]) -> Result<Vec<Container>> {
         containers.sort_by_key(|container| std::cmp::Reverse(container.created_at));
         let before = self.moment("before", &containers)?;
@@ -84,7 +83,7 @@ impl Selection {
         Ok(containers)
     }
 
-    /// When the container that a filter names was made.
+    /// Returns the creation time of the container named by the `before` or `since` filter.
     fn moment(&self, key: &str, containers: &[Container]) -> Result<Option<i64>> {
         let Some(name) = self.filters.values(key).last() else { return Ok(None) };
         let bare = name.trim_start_matches('/');
@@ -96,7 +95,7 @@ impl Selection {
         }
     }
 
-    /// The ids of the images that a filter names, and of those that are built upon them.
+    /// Returns the IDs of the images named by the `ancestor` filter and of the images built on them.
     fn ancestors<'a>(&self, images: &'a [Image]) -> BTreeSet<&'a str> {
         let named = |image: &&Image| self.filters.values("ancestor").any(|name| is_named(image, name));
         let bases: Vec<&Image> = images.iter().filter(named).collect();
@@ -172,7 +171,7 @@ fn exposes(container: &Container, wanted: &str) -> bool {
         .any(|(number, of)| of == protocol && number.parse::<u32>().is_ok_and(|number| range.contains(&number)))
 }
 
-/// `80`, `80-90`, `53/udp`.
+/// Parses a port filter value such as `80`, `80-90` or `53/udp`.
 fn ports(text: &str) -> Option<(std::ops::RangeInclusive<u32>, &str)> {
     let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (begin, end) = numbers.split_once('-').unwrap_or((numbers, numbers));

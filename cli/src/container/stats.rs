@@ -1,4 +1,4 @@
-//! `orca stats`.
+//! The `orca stats` command.
 
 use api::node::{ContainerUsage, StatsReply, StatsRequest};
 use clap::Args;
@@ -19,28 +19,28 @@ use template::Value;
 pub struct StatsArgs {
     #[command(flatten)]
     pub show: ShowArgs,
-    /// Containers; none means those that run
+    /// Container names or IDs (default: all running containers)
     containers: Vec<String>,
 }
 
-/// How use is shown.
+/// Display options for resource usage statistics
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// Also containers that do not run
+    /// Show all containers (default shows just running)
     #[arg(short, long)]
     pub all: bool,
-    /// Once, not every second
+    /// Disable streaming stats and only pull the first result
     #[arg(long)]
     pub no_stream: bool,
-    /// Do not shorten
+    /// Do not truncate output
     #[arg(long)]
     pub no_trunc: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, value_parser = format::parse)]
     pub format: Option<Format>,
 }
 
-/// Shows what containers use.
+/// Displays the resource usage of containers.
 pub async fn stats(host: &Host, args: StatsArgs) -> Result<()> {
     let client = Client::connect(host).await?;
     let mut nodes: Vec<Asked> = Vec::new();
@@ -57,18 +57,18 @@ pub async fn stats(host: &Host, args: StatsArgs) -> Result<()> {
     show_all(nodes, &args.show).await
 }
 
-/// Containers of one node.
+/// The containers to query on one node.
 struct Asked {
     client: Client,
     containers: Vec<String>,
 }
 
-/// Shows what these containers use, or all.
+/// Displays the resource usage of `containers`, or of all containers if the list is empty.
 pub async fn follow(client: &mut Client, containers: Vec<String>, show: &ShowArgs) -> Result<()> {
     show_all(vec![Asked { client: client.clone(), containers }], show).await
 }
 
-/// Shows what nodes say together, whenever each has said something new.
+/// Displays the combined statistics of several nodes. Refreshes once every node has sent a new sample.
 async fn show_all(nodes: Vec<Asked>, show: &ShowArgs) -> Result<()> {
     let format = listing_format(show.format.clone(), false, |config| &config.stats_format)?;
     let mut streams = Vec::new();
@@ -115,7 +115,7 @@ fn render(replies: &[StatsReply], format: &Format, whole: bool) -> Result<SafeTe
     LISTING.render(format, &rows.collect::<Vec<_>>())
 }
 
-/// ID, name, CPU, memory, memory share, network, block devices, processes.
+/// Returns the table cells: ID, name, CPU percentage, memory usage, memory percentage, network I/O, block I/O and PIDs.
 fn cells(usage: &ContainerUsage, reply: &StatsReply, whole: bool) -> [String; 8] {
     let id = if whole { usage.id.clone() } else { usage.id.chars().take(12).collect() };
     let memory = usage.memory.saturating_sub(usage.inactive_file);
@@ -137,7 +137,8 @@ fn cells(usage: &ContainerUsage, reply: &StatsReply, whole: bool) -> [String; 8]
     ]
 }
 
-/// Docker's formula: the part of the host's time that the container had, times the number of CPUs.
+/// Computes the CPU percentage with Docker's formula: the container's share of host CPU time, multiplied by the number
+/// of CPUs.
 fn cpu_share(usage: &ContainerUsage, reply: &StatsReply) -> f64 {
     let used = usage.cpu.saturating_sub(usage.cpu_before) as f64;
     let passed = reply.system_cpu.saturating_sub(reply.system_cpu_before) as f64;

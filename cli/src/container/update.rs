@@ -1,4 +1,4 @@
-//! `orca update`.
+//! The `orca update` command.
 
 use api::node::UpdateContainerRequest;
 use clap::Args;
@@ -15,15 +15,15 @@ use crate::error::{Error, Result};
 pub struct UpdateArgs {
     #[command(flatten)]
     limits: LimitArgs,
-    /// Restart policy: no, always, unless-stopped, on-failure[:max]
+    /// Restart policy to apply when a container exits: no, always, unless-stopped, on-failure[:max]
     #[arg(long, value_name = "POLICY", value_parser = flags::restart)]
     restart: Option<RestartPolicy>,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
-/// Changes limits of containers; 0 takes one away.
+/// Updates the resource limits and restart policy of containers. A value of 0 removes a limit.
 pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     let (limits, memory_reservation) = (args.limits.limits(), args.limits.memory_reservation);
     if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {

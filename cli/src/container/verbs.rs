@@ -1,4 +1,4 @@
-//! `orca pause|unpause|rename|port|top`.
+//! The `orca pause`, `unpause`, `rename`, `port` and `top` commands.
 
 use api::node::{
     Container, PauseContainerRequest, RenameContainerRequest, TopContainerRequest, UnpauseContainerRequest,
@@ -15,18 +15,18 @@ use crate::output::{format, human, table};
 /// Arguments of `orca rename`.
 #[derive(Debug, Args)]
 pub struct RenameArgs {
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Its new name
+    /// New name for the container
     name: String,
 }
 
 /// Arguments of `orca port`.
 #[derive(Debug, Args)]
 pub struct PortArgs {
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Port inside of it: PORT[/PROTOCOL]
+    /// Container port to look up: PORT[/PROTOCOL]
     #[arg(value_name = "PRIVATE_PORT")]
     private_port: Option<String>,
 }
@@ -34,14 +34,14 @@ pub struct PortArgs {
 /// Arguments of `orca top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Options of ps: -ef, aux, -o with columns
+    /// Options for ps: -ef, aux, or -o with a list of columns
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "PS OPTION")]
     ps: Vec<String>,
 }
 
-/// Freezes containers.
+/// Pauses all processes in the given containers.
 pub async fn pause(host: &Host, args: Names) -> Result<()> {
     each(host, args.names(), "pause", AT_ONCE, async |client, container| {
         client.node.pause_container(PauseContainerRequest { container: container.id }).await?;
@@ -50,7 +50,7 @@ pub async fn pause(host: &Host, args: Names) -> Result<()> {
     .await
 }
 
-/// Thaws containers.
+/// Unpauses all processes in the given containers.
 pub async fn unpause(host: &Host, args: Names) -> Result<()> {
     each(host, args.names(), "unpause", AT_ONCE, async |client, container| {
         client.node.unpause_container(UnpauseContainerRequest { container: container.id }).await?;
@@ -59,21 +59,22 @@ pub async fn unpause(host: &Host, args: Names) -> Result<()> {
     .await
 }
 
-/// Gives a container another name.
+/// Renames a container.
 pub async fn rename(host: &Host, args: RenameArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     client.node.rename_container(RenameContainerRequest { container: args.container, name: args.name }).await?;
     Ok(())
 }
 
-/// Prints where a container's ports are published.
+/// Prints a container's port mappings.
 pub async fn port(host: &Host, args: PortArgs) -> Result<()> {
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     let container = inspect(&mut client, &container).await?;
     format::write(&ports(&container, args.private_port.as_deref())?)
 }
 
-/// `80/tcp -> 0.0.0.0:8080`, or of one port the addresses alone.
+/// Formats a container's port mappings as `80/tcp -> 0.0.0.0:8080`. If `private` names a container port, returns only
+/// the host addresses of that port.
 pub fn ports(container: &Container, private: Option<&str>) -> Result<String> {
     let private = private.map(|text| {
         wanted_port(text).map_err(|reason| Error::Flag { flag: "PRIVATE_PORT", value: text.into(), reason })
@@ -108,13 +109,13 @@ fn wanted_port(text: &str) -> Result<(u32, String), String> {
     }
 }
 
-/// Prints a container's processes.
+/// Prints the running processes of a container.
 pub async fn top(host: &Host, args: TopArgs) -> Result<()> {
     let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
     format::write(&table::plain(&processes(&mut client, container, args.ps).await?))
 }
 
-/// A container's processes, below the titles of what is told of them.
+/// Returns a container's processes as table rows, starting with the header row.
 pub async fn processes(client: &mut Client, container: String, ps_args: Vec<String>) -> Result<Vec<Vec<String>>> {
     let reply = client.node.top_container(TopContainerRequest { container, ps_args }).await?.into_inner();
     let mut rows = vec![reply.titles];

@@ -1,4 +1,4 @@
-//! `orca secret create` and `orca config create`.
+//! The `orca secret create` and `orca config create` commands.
 
 use std::path::{Path, PathBuf};
 
@@ -12,26 +12,26 @@ use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// Arguments of both.
+/// Arguments of `orca secret create` and `orca config create`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A label
+    /// Set a label
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// What it holds is a template that is filled in for each task: golang
+    /// Expand the data as a template for each task, using this driver: golang
     #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
     template_driver: Option<String>,
-    /// What this variable of the environment holds, instead of a file
+    /// Read the data from this environment variable instead of a file
     #[arg(long, value_name = "VARIABLE", conflicts_with = "file")]
     environment: Option<String>,
-    /// Its name
+    /// Name of the secret or config
     name: String,
-    /// What it is to hold; -: standard input
+    /// File to read the data from, or - for STDIN
     #[arg(value_name = "FILE|-", required_unless_present = "environment")]
     file: Option<PathBuf>,
 }
 
-/// Keeps it, and prints its id.
+/// Creates a secret or config and prints its ID.
 pub async fn create(host: &Host, kind: Kind, args: Args) -> Result<()> {
     let limit = match kind {
         Kind::Secret => SecretSpec::LIMIT,
@@ -67,7 +67,7 @@ fn variable_of(variable: &str) -> Result<Vec<u8>> {
     Ok(value.into_vec())
 }
 
-/// Reads one byte more than is allowed at most, which the managers then refuse by its size.
+/// Reads at most `limit + 1` bytes, which is enough for the managers to reject oversized data.
 async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
     let failed = |source| Error::File { action: "read", path: file.into(), source };
     let most = limit as u64 + 1;

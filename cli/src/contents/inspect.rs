@@ -1,4 +1,4 @@
-//! `orca secret inspect` and `orca config inspect`.
+//! The `orca secret inspect` and `orca config inspect` commands.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,21 +10,21 @@ use crate::error::Result;
 use crate::output::format;
 use crate::output::table::printable;
 
-/// Arguments of both.
+/// Arguments of `orca secret inspect` and `orca config inspect`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// For people
+    /// Print the information in a human friendly format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
-    /// Which: names or ids
+    /// Names or IDs
     #[arg(required = true)]
     names: Vec<String>,
 }
 
-/// Shows all about them; of secrets all but what they hold.
+/// Prints detailed information on secrets or configs. The data of a secret is never shown.
 pub async fn inspect(host: &Host, kind: Kind, args: Args) -> Result<()> {
     format::check(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
@@ -46,13 +46,13 @@ pub async fn inspect(host: &Host, kind: Kind, args: Args) -> Result<()> {
     several(failed)
 }
 
-/// Docker's object for the secret or config of a name.
+/// Looks up a secret or config by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
     let all = all(client, kind).await?;
     super::find(kind, &all, name).map(describe)
 }
 
-/// Docker's object.
+/// Builds Docker's inspect object for a secret or config.
 fn describe(content: &Content) -> Json {
     let mut spec = json!({ "Name": content.name, "Labels": content.labels });
     if let Some(data) = &content.data {
@@ -85,7 +85,7 @@ fn pretty(kind: Kind, content: &Content) -> String {
     text +=
         &format!("Created at:\t\t{}\nUpdated at:\t\t{}\n", meta.created_at.to_rfc3339(), meta.updated_at.to_rfc3339());
     if let Some(data) = data {
-        // What would move the cursor is not for a terminal.
+        // Sanitize control characters, which could move the terminal's cursor.
         let shown = String::from_utf8_lossy(data);
         let shown: Vec<String> = shown.lines().map(printable).collect();
         text += &format!("Data:\n{}\n", shown.join("\n"));

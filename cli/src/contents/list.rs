@@ -1,4 +1,4 @@
-//! `orca secret ls` and `orca config ls`.
+//! The `orca secret ls` and `orca config ls` commands.
 
 use model::Timestamp;
 use serde_json::{Value as Json, json};
@@ -12,16 +12,16 @@ use crate::filter::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 
-/// Arguments of both.
+/// Arguments of `orca secret ls` and `orca config ls`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only some: id=, label=, name=
+    /// Filter output based on conditions provided: id=, label=, name=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only ids
+    /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }
@@ -40,7 +40,7 @@ const CONFIGS: Listing<'_> = Listing {
     headers: HEADERS,
 };
 
-/// Lists them by name.
+/// Lists secrets or configs, sorted by name.
 pub async fn list(host: &Host, kind: Kind, args: Args) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["id", "label", "name"])?;
     let format = listing_format(args.format, args.quiet, |config| match kind {
@@ -76,7 +76,7 @@ fn row(kind: Kind, content: &Content, now: Timestamp) -> Json {
         "UpdatedAt": human::ago(content.meta.updated_at, now),
     });
     if kind == Kind::Secret {
-        // Docker's are of plug-ins; ours are kept by the managers.
+        // In Docker, `Driver` names a plugin. Orca's secrets are always stored by the managers.
         row["Driver"] = "".into();
     }
     row

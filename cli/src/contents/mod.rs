@@ -1,4 +1,4 @@
-//! `orca secret` and `orca config`: what services get as files, given once and never changed.
+//! `orca secret` and `orca config`: immutable data that services receive as files.
 
 mod create;
 pub mod inspect;
@@ -15,42 +15,42 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::output::format::natural;
 
-/// What to do with secrets.
+/// Manage secrets
 #[derive(Debug, Subcommand)]
 pub enum SecretVerb {
-    /// Keep what a file, standard input or a variable holds as a secret
+    /// Create a secret from a file, STDIN or an environment variable
     Create(create::Args),
-    /// Show all about secrets but what they hold
+    /// Display detailed information on one or more secrets, without their data
     Inspect(inspect::Args),
     /// List secrets
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Remove secrets that no service has
+    /// Remove one or more secrets that no service uses
     #[command(alias = "remove")]
     Rm(remove::Args),
 }
 
-/// What to do with configs.
+/// Manage configs
 #[derive(Debug, Subcommand)]
 pub enum ConfigVerb {
-    /// Keep what a file, standard input or a variable holds as a config
+    /// Create a config from a file, STDIN or an environment variable
     Create(create::Args),
-    /// Show all about configs
+    /// Display detailed information on one or more configs
     Inspect(inspect::Args),
     /// List configs
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Remove configs that no service has
+    /// Remove one or more configs that no service uses
     #[command(alias = "remove")]
     Rm(remove::Args),
 }
 
-/// Which of the two.
+/// The kind of object that a command operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Told to nobody again.
+    /// A secret. Its data cannot be read back through the API.
     Secret,
-    /// No secret.
+    /// A config. Its data is not confidential.
     Config,
 }
 
@@ -63,7 +63,7 @@ impl Kind {
     }
 }
 
-/// Carries a verb on secrets out.
+/// Runs an `orca secret` subcommand.
 pub async fn run_secret(host: &Host, verb: SecretVerb) -> Result<()> {
     match verb {
         SecretVerb::Create(args) => create::create(host, Kind::Secret, args).await,
@@ -73,7 +73,7 @@ pub async fn run_secret(host: &Host, verb: SecretVerb) -> Result<()> {
     }
 }
 
-/// Carries a verb on configs out.
+/// Runs an `orca config` subcommand.
 pub async fn run_config(host: &Host, verb: ConfigVerb) -> Result<()> {
     match verb {
         ConfigVerb::Create(args) => create::create(host, Kind::Config, args).await,
@@ -83,14 +83,14 @@ pub async fn run_config(host: &Host, verb: ConfigVerb) -> Result<()> {
     }
 }
 
-/// A secret or a config.
+/// The fields that secrets and configs have in common.
 struct Content {
     id: String,
     meta: Meta,
     name: String,
     labels: BTreeMap<String, String>,
     template: bool,
-    /// What a config holds.
+    /// The data of a config. Always `None` for a secret.
     data: Option<Vec<u8>>,
 }
 
@@ -108,7 +108,7 @@ impl From<Config> for Content {
     }
 }
 
-/// All of a kind, in the order of their names.
+/// Lists all secrets or all configs, sorted by name.
 async fn all(client: &mut Client, kind: Kind) -> Result<Vec<Content>> {
     let mut found: Vec<Content> = match kind {
         Kind::Secret => {
@@ -126,7 +126,7 @@ async fn all(client: &mut Client, kind: Kind) -> Result<Vec<Content>> {
     Ok(found)
 }
 
-/// The one of this name: its name, its id, or the beginning of one.
+/// Finds a secret or config by name, ID or unique ID prefix.
 fn find<'a>(kind: Kind, all: &'a [Content], name: &str) -> Result<&'a Content> {
     if let Some(content) = all.iter().find(|content| content.name == name || content.id == name) {
         return Ok(content);
@@ -143,7 +143,7 @@ fn find<'a>(kind: Kind, all: &'a [Content], name: &str) -> Result<&'a Content> {
     }
 }
 
-/// Tells all failures after everything was tried.
+/// Combines the collected failure messages into one error, or returns `Ok` if there are none.
 fn several(failed: Vec<String>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { Err(Error::Several(failed.join("\n"))) }
 }

@@ -1,4 +1,4 @@
-//! `orca secret rm` and `orca config rm`.
+//! The `orca secret rm` and `orca config rm` commands.
 
 use api::control::{RemoveConfigRequest, RemoveSecretRequest};
 
@@ -7,15 +7,15 @@ use crate::client::{Client, Host};
 use crate::error::Result;
 use crate::output::format;
 
-/// Arguments of both.
+/// Arguments of `orca secret rm` and `orca config rm`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Which: names or ids
+    /// Names or IDs
     #[arg(required = true)]
     names: Vec<String>,
 }
 
-/// Removes those that no service has, and prints their names as they were given.
+/// Removes secrets or configs that no service uses, and prints their names as they were given.
 pub async fn remove(host: &Host, kind: Kind, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let all = all(&mut client, kind).await?;

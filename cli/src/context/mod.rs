@@ -1,4 +1,4 @@
-//! `orca context`: daemons by name, and which of them commands talk to.
+//! `orca context`: named daemon endpoints, and the choice of the endpoint that commands connect to.
 
 mod resolve;
 mod store;
@@ -17,100 +17,100 @@ use crate::output::format::{self, Format, Listing, natural};
 use store::{Context, Store, Tls};
 use template::Value;
 
-/// The context that is always there.
+/// The name of the built-in context, which always exists.
 pub const DEFAULT: &str = "default";
 
-/// `orca context VERB`.
+/// Manage contexts
 #[derive(Debug, Subcommand)]
 pub enum ContextVerb {
-    /// Give a daemon a name
+    /// Create a context
     Create(CreateArgs),
-    /// Write a context into a tar
+    /// Export a context to a tar archive
     Export(ExportArgs),
-    /// Make a context from a tar
+    /// Import a context from a tar archive
     Import(ImportArgs),
-    /// Show all about contexts
+    /// Display detailed information on one or more contexts
     Inspect(InspectArgs),
     /// List contexts
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Remove contexts
+    /// Remove one or more contexts
     #[command(alias = "remove")]
     Rm(RemoveArgs),
-    /// Print the name of the context in use
+    /// Print the name of the current context
     Show,
-    /// Change a context
+    /// Update a context
     Update(UpdateArgs),
-    /// Choose the context that commands use
+    /// Set the current context
     Use(UseArgs),
 }
 
 /// Arguments of `orca context create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// What it is for
+    /// Description of the context
     #[arg(long)]
     description: Option<String>,
-    /// Where the daemon answers: host=unix://PATH, host=ssh://[USER@]HOST[:PORT], or
+    /// Daemon endpoint: host=unix://PATH, host=ssh://[USER@]HOST[:PORT], or
     /// host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE
     #[arg(long, value_name = "KEY=VALUE,...")]
     docker: Vec<String>,
-    /// Copy another context
+    /// Create the context from a named context
     #[arg(long, value_name = "CONTEXT")]
     from: Option<String>,
-    /// Name
+    /// Context name
     name: String,
 }
 
 /// Arguments of `orca context update`.
 #[derive(Debug, Args)]
 pub struct UpdateArgs {
-    /// What it is for
+    /// Description of the context
     #[arg(long)]
     description: Option<String>,
-    /// Where the daemon answers: host=unix://PATH, host=ssh://[USER@]HOST[:PORT], or
+    /// Daemon endpoint: host=unix://PATH, host=ssh://[USER@]HOST[:PORT], or
     /// host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE
     #[arg(long, value_name = "KEY=VALUE,...")]
     docker: Vec<String>,
-    /// Name
+    /// Context name
     name: String,
 }
 
 /// Arguments of `orca context export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Name
+    /// Context name
     name: String,
-    /// File, or - for standard output; NAME.dockercontext by default
+    /// File to write, or - for STDOUT (default: NAME.dockercontext)
     file: Option<PathBuf>,
 }
 
 /// Arguments of `orca context import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// Name
+    /// Name for the imported context
     name: String,
-    /// File, or - for standard input
+    /// File to read, or - for STDIN
     file: PathBuf,
 }
 
 /// Arguments of `orca context inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Names; none means the one in use
+    /// Context names (default: the current context)
     names: Vec<String>,
 }
 
 /// Arguments of `orca context ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only names
+    /// Only show context names
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
@@ -118,10 +118,10 @@ pub struct ListArgs {
 /// Arguments of `orca context rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Also the one in use
+    /// Force the removal of a context in use
     #[arg(short, long)]
     force: bool,
-    /// Names
+    /// Context names
     #[arg(required = true)]
     names: Vec<String>,
 }
@@ -129,7 +129,7 @@ pub struct RemoveArgs {
 /// Arguments of `orca context use`.
 #[derive(Debug, Args)]
 pub struct UseArgs {
-    /// Name
+    /// Context name
     name: String,
 }
 
@@ -139,7 +139,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("DockerEndpoint", "DOCKER ENDPOINT"), ("Current", "")],
 };
 
-/// Runs a verb.
+/// Runs an `orca context` subcommand.
 pub async fn run(choice: &Choice, verb: ContextVerb) -> Result<()> {
     let store = Store::open(choice.config.clone());
     match verb {
@@ -166,14 +166,15 @@ pub async fn run(choice: &Choice, verb: ContextVerb) -> Result<()> {
     }
 }
 
-/// As Docker: the name, and on standard error what has been done.
+/// Prints the context name to stdout and a confirmation to stderr, as Docker does.
 fn done(name: &str, what: &str) -> Result<()> {
     format::write(&format!("{name}\n"))?;
     eprintln!("{what} {name:?}");
     Ok(())
 }
 
-/// The context of a name. The default one is the daemon of an address, where one is given.
+/// Looks up a context by name. For the default context, an address from `--host` or the environment replaces the
+/// default address.
 fn find(store: &Store, choice: &Choice, name: &str) -> Result<Context> {
     let context = store.get(name)?;
     match choice.host.as_ref().or(choice.environment_host.as_ref()).filter(|_| name == DEFAULT) {
@@ -220,7 +221,8 @@ fn update(store: &Store, args: UpdateArgs) -> Result<()> {
     done(&args.name, "Successfully updated context")
 }
 
-/// What `host=tcp://a,ca=…,cert=…,key=…` says, in one flag or in several.
+/// Parses `--docker` values such as `host=tcp://a,ca=…,cert=…,key=…` into an address and TLS material. The fields may
+/// be spread over several flags.
 fn endpoint_of(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
     if given.is_empty() {
         return Ok(None);
@@ -287,7 +289,7 @@ async fn show_all(store: &Store, choice: &Choice, args: InspectArgs) -> Result<(
 fn list(store: &Store, choice: &Choice, args: ListArgs) -> Result<()> {
     let in_use = choice.in_use(&store.current()?);
     let mut names = store.names();
-    // One that is gone is told, too: every other command fails with it.
+    // List the current context even if it no longer exists, because every other command fails on it.
     if !names.contains(&in_use) {
         names.push(in_use.clone());
     }

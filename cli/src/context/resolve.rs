@@ -1,4 +1,4 @@
-//! Which daemon a command talks to.
+//! Resolves flags, environment variables and contexts to the daemon that a command connects to.
 
 use std::path::PathBuf;
 
@@ -11,41 +11,41 @@ use crate::client::{DEFAULT_HOST, Host, read_pem};
 use crate::docker_config;
 use crate::error::{Error, Result};
 
-/// What the user says on the command line and in the environment.
+/// The connection settings from the command line and the environment.
 #[derive(Debug, Clone, Default)]
 pub struct Choice {
-    /// `--host`.
+    /// The value of `--host`.
     pub host: Option<String>,
-    /// `--context`.
+    /// The value of `--context`.
     pub context: Option<String>,
-    /// `ORCA_HOST`, or else `DOCKER_HOST`.
+    /// The value of `ORCA_HOST`, falling back to `DOCKER_HOST`.
     pub environment_host: Option<String>,
-    /// `ORCA_CONTEXT`, or else `DOCKER_CONTEXT`.
+    /// The value of `ORCA_CONTEXT`, falling back to `DOCKER_CONTEXT`.
     pub environment_context: Option<String>,
-    /// `--config`.
+    /// The value of `--config`.
     pub config: Option<PathBuf>,
-    /// Certificates for an address.
+    /// The TLS options for a `tcp://` address.
     pub tls: TlsChoice,
 }
 
-/// Which certificates `tcp://` is used with, when no context says.
+/// TLS options for a tcp:// address that does not come from a context
 #[derive(Debug, Clone, Default, Args)]
 pub struct TlsChoice {
-    /// With tcp://, show a certificate and demand one; else ORCA_TLS_VERIFY
+    /// Use mutual TLS for tcp:// and verify the daemon (default: ORCA_TLS_VERIFY)
     #[arg(long)]
     tlsverify: bool,
-    /// CA of the daemon; else ca.pem in ORCA_CERT_PATH, or in ~/.docker
+    /// Trust certificates signed only by this CA (default: ca.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlscacert: Option<PathBuf>,
-    /// The own certificate; else cert.pem there
+    /// Path to TLS certificate file (default: cert.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlscert: Option<PathBuf>,
-    /// Its key; else key.pem there
+    /// Path to TLS key file (default: key.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlskey: Option<PathBuf>,
 }
 
-/// Orca's own variables, and Docker's where these are not set.
+/// Environment variables in order of precedence: Orca's first, then Docker's.
 const HOSTS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
 const CONTEXTS: [&str; 2] = ["ORCA_CONTEXT", "DOCKER_CONTEXT"];
 
@@ -53,18 +53,19 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The variable that goes before the context that `orca context use` chooses.
+/// Returns the name of the environment variable that overrides the context selected by `orca context use`, if any is
+/// set.
 pub fn overriding() -> Option<&'static str> {
     HOSTS.into_iter().chain(CONTEXTS).find(|name| variable(name).is_some())
 }
 
 impl TlsChoice {
-    /// Whether the command line says anything of it.
+    /// Returns whether any TLS flag was given on the command line.
     pub fn by_flag(&self) -> bool {
         self.tlsverify || self.tlscacert.is_some() || self.tlscert.is_some() || self.tlskey.is_some()
     }
 
-    /// The certificates, if any are asked for.
+    /// Loads the client identity if a flag or an environment variable enables TLS.
     fn identity(&self) -> Result<Option<Identity>> {
         if !self.by_flag() && ["ORCA_TLS_VERIFY", "DOCKER_TLS_VERIFY"].into_iter().find_map(variable).is_none() {
             return Ok(None);
@@ -82,7 +83,7 @@ impl TlsChoice {
 }
 
 impl Choice {
-    /// With what the environment says.
+    /// Fills in the host and context from the environment.
     pub fn with_environment(self) -> Self {
         self.with(variable)
     }
@@ -95,7 +96,8 @@ impl Choice {
         }
     }
 
-    /// The context by name; an address goes before those that are not on the command line.
+    /// Returns the name of the effective context. A host address selects the default context, unless `--context` is
+    /// given.
     pub fn in_use(&self, current: &str) -> String {
         let name = match (&self.context, &self.host, &self.environment_host, &self.environment_context) {
             (Some(context), ..) => context,
@@ -107,10 +109,10 @@ impl Choice {
     }
 }
 
-/// The daemon that is meant.
+/// Returns the daemon to connect to.
 ///
 /// # Errors
-/// If both an address and a context are asked for, or there is no such context.
+/// Fails if both `--host` and `--context` are given, or if the context does not exist.
 pub fn resolve(choice: &Choice) -> Result<Host> {
     if let (Some(_), Some(_)) = (&choice.host, &choice.context) {
         return Err(Error::Unsupported {

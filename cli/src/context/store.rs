@@ -1,4 +1,5 @@
-//! Contexts on disk: `~/.orca/contexts/NAME.json`, and in `~/.orca/config.json` the one in use.
+//! Context storage. Each context is in `~/.orca/contexts/NAME.json`, and the name of the current context is in
+//! `~/.orca/config.json`.
 
 use std::path::{Path, PathBuf};
 
@@ -8,37 +9,35 @@ use super::DEFAULT;
 use crate::client::DEFAULT_HOST;
 use crate::error::{Error, Result};
 
-/// Largest file that is read, in bytes.
+/// The maximum number of bytes read from a file.
 pub const FILE_MAX: u64 = 1 << 20;
 
-/// A daemon by name.
+/// A named daemon endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Context {
-    /// Version of the file.
+    /// The version of the file format.
     #[serde(default)]
     pub format: u32,
-    /// Its name.
     pub name: String,
-    /// What it is for.
     #[serde(default)]
     pub description: String,
-    /// Where the daemon answers.
+    /// The address of the daemon.
     pub host: String,
-    /// The certificates for `tcp://`.
+    /// The TLS material for a `tcp://` address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 }
 
-/// Certificates and a key as PEM; the file that has them is the user's alone.
+/// PEM-encoded certificates and private key. The file that stores them is readable only by its owner.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Tls {
-    /// Whom to trust.
+    /// The CA certificate used to verify the daemon.
     pub ca: String,
-    /// The user's certificate.
+    /// The client certificate.
     pub cert: String,
-    /// Its key.
+    /// The client's private key.
     pub key: String,
 }
 
@@ -55,7 +54,7 @@ impl From<Tls> for api::tls::Identity {
 }
 
 impl Context {
-    /// A context without a description.
+    /// Creates a context without a description or TLS material.
     pub fn new(name: &str, host: &str) -> Self {
         Self { format: 1, name: name.into(), description: String::new(), host: host.into(), tls: None }
     }
@@ -65,30 +64,30 @@ impl Context {
 #[serde(default, rename_all = "camelCase")]
 struct Config {
     orca_context: Option<String>,
-    /// Where earlier releases had it, and Docker has its own.
+    /// The key that earlier releases used, and that Docker uses for its own current context.
     current_context: String,
 }
 
-/// The directory with all of them.
+/// The directory that holds all contexts.
 #[derive(Debug, Clone)]
 pub struct Store {
     directory: PathBuf,
 }
 
 impl Store {
-    /// At `--config`, `ORCA_CONFIG` or `~/.orca`.
+    /// Opens the store at `--config`, `ORCA_CONFIG` or `~/.orca`, in that order of precedence.
     pub fn open(config: Option<PathBuf>) -> Self {
         let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let home = || set("HOME").unwrap_or_else(|| "/root".into()).join(".orca");
         Self { directory: config.or_else(|| set("ORCA_CONFIG")).unwrap_or_else(home) }
     }
 
-    /// The file of a context.
+    /// Returns the path of a context's file.
     pub fn place(&self, name: &str) -> PathBuf {
         self.directory.join("contexts").join(format!("{name}.json"))
     }
 
-    /// The context in use, by name.
+    /// Returns the name of the current context.
     pub fn current(&self) -> Result<String> {
         let path = self.directory.join("config.json");
         let Some(bytes) = read(&path)? else { return Ok(DEFAULT.into()) };
@@ -97,7 +96,8 @@ impl Store {
         Ok(if name.is_empty() { DEFAULT.into() } else { name })
     }
 
-    /// Chooses a context. All else in the file stays: with `--config` it may be Docker's, with logins in it.
+    /// Sets the current context. Preserves all other keys, because with `--config` the file may be Docker's and contain
+    /// credentials.
     pub fn set_current(&self, name: &str) -> Result<()> {
         let path = self.directory.join("config.json");
         let mut config: serde_json::Map<String, serde_json::Value> = match read(&path)? {
@@ -109,7 +109,7 @@ impl Store {
         write(&path, &config)
     }
 
-    /// The context of a name.
+    /// Loads a context by name.
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT {
             let description = "This machine's own daemon".into();
@@ -123,7 +123,7 @@ impl Store {
         }
     }
 
-    /// The names of all contexts, the default one first.
+    /// Returns the names of all contexts, starting with the default context.
     pub fn names(&self) -> Vec<String> {
         let mut names = vec![DEFAULT.to_owned()];
         for entry in std::fs::read_dir(self.directory.join("contexts")).into_iter().flatten().flatten() {
@@ -133,7 +133,7 @@ impl Store {
         names
     }
 
-    /// Writes a new context.
+    /// Saves a new context. Fails if the name is taken.
     pub fn add(&self, context: &Context) -> Result<()> {
         check(&context.name)?;
         if self.place(&context.name).exists() {
@@ -142,13 +142,13 @@ impl Store {
         write(&self.place(&context.name), context)
     }
 
-    /// Writes a context that there is.
+    /// Overwrites an existing context.
     pub fn change(&self, context: &Context) -> Result<()> {
         check(&context.name)?;
         write(&self.place(&context.name), context)
     }
 
-    /// Removes a context; the default one is used from then on if it was in use.
+    /// Removes a context. If it was the current context, switches to the default context.
     pub fn remove(&self, name: &str) -> Result<()> {
         check(name)?;
         let path = self.place(name);
@@ -163,7 +163,7 @@ impl Store {
     }
 }
 
-/// Docker's rule for names, which makes them safe as names of files too.
+/// Validates a context name by Docker's rule, which also makes it safe to use as a file name.
 pub fn check(name: &str) -> Result<()> {
     let refuse =
         |reason: &str| Err(Error::Flag { flag: "the context's name", value: name.into(), reason: reason.into() });
@@ -198,7 +198,7 @@ fn parse<T: serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T>
     })
 }
 
-/// Written aside and moved into place, so that no reader finds half of it.
+/// Writes JSON to a temporary file and renames it into place, so that readers never see a partial file.
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     let error = |source| Error::File { action: "write", path: path.into(), source };
     let text = serde_json::to_string_pretty(value).map_err(|source| error(source.into()))?;

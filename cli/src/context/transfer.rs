@@ -1,4 +1,5 @@
-//! Contexts as files, to take them to another machine: a tar with `meta.json` in Docker's shape.
+//! Export and import of contexts, for moving them between machines. The format is Docker's: a tar archive with
+//! `meta.json`.
 
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::store::{Context, FILE_MAX, Tls};
 use crate::error::{Error, Result};
 
-/// Writes a context into a tar.
+/// Exports a context as a tar archive.
 pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
     let path = file.unwrap_or_else(|| format!("{}.dockercontext", context.name).into());
     let error = |source| Error::File { action: "write", path: path.clone(), source };
@@ -23,7 +24,7 @@ pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
         }
         return std::io::stdout().write_all(&bytes).map_err(error);
     }
-    // It may have a key.
+    // The archive may contain a private key.
     let mut options = std::fs::OpenOptions::new();
     let mut out = options.write(true).create_new(true).mode(0o600).open(&path).map_err(error)?;
     out.write_all(&bytes).map_err(error)?;
@@ -54,7 +55,7 @@ fn pack(context: &Context) -> std::io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// Reads a context from a tar.
+/// Imports a context from a tar archive.
 pub fn import(name: &str, file: &Path) -> Result<Context> {
     let error = |source| Error::File { action: "read", path: file.into(), source };
     let mut bytes = Vec::new();
@@ -83,7 +84,7 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
     Ok(Context { description: text("/Metadata/Description"), tls, ..Context::new(name, &host) })
 }
 
-/// Where Docker has a context's certificates, and their names there.
+/// The directory and file names of the TLS material in Docker's context archives.
 const TLS_DIR: &str = "tls/docker/";
 const TLS_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 

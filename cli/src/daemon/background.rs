@@ -1,4 +1,4 @@
-//! Starts a daemon in the background, for commands that find none.
+//! Starts a daemon in the background when a command finds that none is running.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -8,13 +8,13 @@ use std::time::Duration;
 use crate::client::{Client, DEFAULT_HOST, Host};
 use crate::error::{Error, Result};
 
-/// Where such a daemon writes its log.
+/// The log file of an automatically started daemon.
 const LOG: &str = "/var/log/orca.log";
 
-/// How long it may take to answer.
+/// The maximum time to wait for the daemon to accept connections.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Starts `orca daemon` in a session of its own and waits until it answers.
+/// Starts `orca daemon` in a new session and waits until it accepts connections.
 pub async fn start() -> Result<()> {
     let log = PathBuf::from(LOG);
     let failed = |reason: String| Error::DaemonStart { reason, log: log.clone() };
@@ -32,7 +32,7 @@ pub async fn start() -> Result<()> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(file);
-    // SAFETY: setsid(2) is async-signal-safe, and touches nothing of the parent.
+    // SAFETY: setsid(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
         command.pre_exec(|| {
             rustix::process::setsid()?;

@@ -1,4 +1,4 @@
-//! The image `orca/demo`: this binary as a root file system, so that the first application needs no registry.
+//! The `orca/demo` image, whose root filesystem is just this binary, so that a first application needs no registry.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -10,12 +10,11 @@ use image::manifest::RunConfig;
 
 use crate::error::{Error, Result};
 
-/// Its name.
 const NAME: &str = "orca/demo";
-/// Goes up with the configuration below, so that an image of an older daemon is made anew.
+/// Increment this when the configuration below changes, so that an image created by an older daemon is rebuilt.
 const REVISION: u32 = 1;
 
-/// Puts the image into the store unless it is there already.
+/// Imports the demo image into the store unless it is already there.
 pub fn provide(store: &Store, program: &Path) -> Result<()> {
     let failed = |reason: String| Error::Start { action: "provide the image orca/demo", reason };
     let name = NAME.parse().map_err(|error: image::Error| failed(error.to_string()))?;

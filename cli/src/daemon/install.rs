@@ -1,4 +1,4 @@
-//! `orca daemon install`: a systemd service.
+//! `orca daemon install`: installs the daemon as a systemd service.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,15 +11,15 @@ use crate::error::{Error, Result};
 /// Arguments of `orca daemon install`.
 #[derive(Debug, Args)]
 pub struct InstallArgs {
-    /// Only print the unit
+    /// Print the systemd unit instead of installing it
     #[arg(long)]
     print: bool,
 }
 
 const UNIT: &str = "/etc/systemd/system/orca.service";
 
-/// The unit's text. Shims and netd outlive the daemon: KillMode=process leaves them running, and Delegate=yes leaves the
-/// cgroups below the service's to Orca (systemd.resource-control(5)).
+/// Renders the systemd unit. Shims and netd outlive the daemon: `KillMode=process` leaves them running, and
+/// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup (systemd.resource-control(5)).
 fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String]) -> String {
     format!(
         "[Unit]\n\
@@ -48,12 +48,12 @@ fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags:
     )
 }
 
-/// What goes between quotes where systemd reads a command (systemd.service(5)).
+/// Escapes text for use inside double quotes in a systemd command line (systemd.service(5)).
 fn quoted(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$")
 }
 
-/// The flags for what is not the default.
+/// Returns the `--log-driver` and `--log-opt` arguments for non-default settings.
 fn log_flags(log: &LogConfig) -> String {
     let driver = (log.driver != LogDriver::Default).then(|| format!(" --log-driver {}", log.driver.name()));
     let options = log.options.iter().map(|(key, value)| format!(" --log-opt \"{}={}\"", quoted(key), quoted(value)));

@@ -1,4 +1,5 @@
-//! `orca daemon --metrics-addr ADDRESS[:PORT]`: what the node counts, for Prometheus, at `/metrics`. Plain HTTP, as Docker's is.
+//! `orca daemon --metrics-addr ADDRESS[:PORT]`: serves the node's Prometheus metrics at `/metrics`. Uses plain HTTP, as
+//! Docker does.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -20,12 +21,12 @@ use tokio::time::Instant;
 use super::cluster::Cluster;
 use crate::error::{Error, Result};
 
-/// Where Docker's daemon has its own.
+/// The default metrics port, as in Docker.
 const PORT: u16 = 9323;
 /// Minimum pause between two collections, so that a flood of scrapes cannot keep a core busy.
 const COLLECTION_PAUSE: Duration = Duration::from_millis(100);
 
-/// An address, with a port or without.
+/// Parses an IP address with an optional port.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
     text.parse()
@@ -33,7 +34,7 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("expected an address of this machine, such as 127.0.0.1:{PORT}"))
 }
 
-/// What is counted, and by whom.
+/// The metrics endpoint and the components that it collects from.
 #[derive(Clone)]
 pub struct Metrics {
     containers: Containers,
@@ -55,12 +56,12 @@ struct Collection {
 }
 
 impl Metrics {
-    /// Counts these.
+    /// Creates an endpoint that reports on the given containers, data directory and cluster node.
     pub fn new(containers: Containers, data_dir: PathBuf, cluster: Arc<Cluster>) -> Self {
         Self { containers, data_dir, cluster, collector: Arc::default() }
     }
 
-    /// Answers at this address until it is dropped.
+    /// Binds `address` and serves metrics from a background task.
     pub async fn serve(self, address: SocketAddr) -> Result<()> {
         let listener = TcpListener::bind(address).await.map_err(|error| Error::Start {
             action: "listen",
@@ -110,7 +111,7 @@ impl Metrics {
         ];
         let manager = self.cluster.manager().await;
         let peers = self.containers.networks().known_peers().await;
-        // The closure owns the lock, so a client that hangs up cannot start a second collection beside it.
+        // The closure owns the lock, so a client that disconnects cannot cause a second, concurrent collection.
         let read = move || {
             metrics.extend(of_process());
             metrics.extend(agent::metrics::metrics(&self.containers, &self.data_dir, &peers, &mut collector.reader));
@@ -133,10 +134,10 @@ fn answer(status: StatusCode, text: Bytes) -> Answer {
     response
 }
 
-/// What the daemon's own process uses, under the names that Prometheus's clients use. What can't be read is left out.
+/// Returns the daemon's process metrics under the standard Prometheus names. Omits metrics that cannot be read.
 fn of_process() -> Vec<Metric> {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // After the name, which may hold anything; the first of these is field 3. (proc_pid_stat(5))
+    // Skip the command name, which may contain any character. The first remaining field is field 3 (proc_pid_stat(5)).
     let fields: Vec<u64> = stat.rsplit_once(") ").map_or_else(Vec::new, |(_, rest)| {
         rest.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect()
     });
@@ -153,7 +154,7 @@ fn of_process() -> Vec<Metric> {
         metrics.push(Metric::gauge("process_resident_memory_bytes", "Memory of the daemon.").of(bytes));
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
-        // Reading the directory opens one.
+        // Reading the directory opens one descriptor itself.
         let open = open.count().saturating_sub(1);
         metrics.push(Metric::gauge("process_open_fds", "Descriptors that the daemon has open.").of(open));
     }

@@ -1,4 +1,4 @@
-//! `orca daemon`: a node. It composes the agent with a manager, which meet only over the API.
+//! `orca daemon`: runs a node. Combines the agent and a manager, which communicate only through the API.
 
 pub mod background;
 mod cluster;
@@ -25,67 +25,68 @@ use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::verbosity;
 
-/// Where systemd's journal listens (systemd-journald.socket).
+/// The journald socket (`systemd-journald.socket`).
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
-/// What is logged if nobody says.
+/// The default log filter.
 const LOG: &str = "info";
 
 /// Arguments of `orca daemon`.
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
-    /// Where state, images and volumes are kept
+    /// Root directory of persistent state, images and volumes
     #[arg(long, global = true, default_value = "/var/lib/orca", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Where sockets are
+    /// Directory for the daemon's sockets
     #[arg(long, global = true, default_value = "/run/orca", value_name = "DIR")]
     run_dir: PathBuf,
-    /// What to log: error, warn, info, debug, or a list such as info,openraft=debug
+    /// Set the logging level: error, warn, info, debug, or a list such as info,openraft=debug
     #[arg(long, default_value = LOG, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
-    /// Where output of containers goes that don't say: json-file, local, journald, syslog, none
+    /// Default driver for container logs: json-file, local, journald, syslog, none
     #[arg(long, global = true, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Option of that logging driver
+    /// Default log driver options for containers
     #[arg(long, global = true, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
-    /// The journal's socket
+    /// Path to the journald socket
     #[arg(long, hide = true, default_value = JOURNAL, value_name = "PATH")]
     journal_socket: PathBuf,
     #[command(flatten)]
     registries: registries::RegistryArgs,
     #[command(flatten)]
     remote: remote::RemoteArgs,
-    /// An OCI runtime that containers may ask for with `--runtime`, such as crun=/usr/bin/crun
+    /// Register an additional OCI runtime for use with `--runtime`, such as crun=/usr/bin/crun
     #[arg(long, value_name = "NAME=PATH", value_parser = runtime)]
     add_runtime: Vec<(String, PathBuf)>,
-    /// Whose subordinate ids (/etc/subuid, /etc/subgid) containers have instead of the host's: default, USER[:GROUP], UID[:GID]
+    /// Map container users to the subordinate IDs (/etc/subuid, /etc/subgid) of this user: default, USER[:GROUP],
+    /// UID[:GID]
     #[arg(long, global = true, value_name = "USER")]
     userns_remap: Option<String>,
-    /// With --userns-remap: show binds as if the container's ids were the host's
+    /// With --userns-remap, use ID-mapped bind mounts so that files have the same owner IDs as on the host
     #[arg(long, global = true, requires = "userns_remap")]
     idmap_binds: bool,
-    /// Directory with CDI device specifications; the last one stands above the others [default: /etc/cdi, /var/run/cdi]
+    /// CDI specification directories; later ones take precedence [default: /etc/cdi, /var/run/cdi]
     #[arg(long, global = true, value_name = "DIR")]
     cdi_spec_dir: Vec<PathBuf>,
-    /// Label of the node, for constraints on engine.labels
+    /// Set a label on the node, for use in engine.labels constraints
     #[arg(long, global = true, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// What the node has that services may ask for with --generic-resource: KIND=COUNT
+    /// Advertise a user-defined resource that services can request with --generic-resource: KIND=COUNT
     #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = generic)]
     node_generic_resource: Vec<(String, u64)>,
-    /// Do not put the image orca/demo, which is this program, into the node's store
+    /// Do not add the built-in orca/demo image, which contains this binary, to the image store
     #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
     no_demo_image: bool,
-    /// Where passwd, group, subuid and subgid are
+    /// Directory that contains the passwd, group, subuid and subgid files
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
-    /// Serve what the node counts to Prometheus, at /metrics of this address: plain HTTP, so a private one
+    /// Serve Prometheus metrics at /metrics on this address (plain HTTP, so use a private address)
     #[arg(long, global = true, value_name = "ADDRESS[:PORT]", value_parser = metrics::address)]
     metrics_addr: Option<std::net::SocketAddr>,
     #[command(flatten)]
     addresses: Said,
-    /// Know of the log what releases of this feature level did
+    /// Limit the Raft log entries that this daemon supports to those of this feature level
     #[arg(long, hide = true, default_value_t = LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(LEVEL)))]
     feature_level: u32,
     #[command(subcommand)]
@@ -94,20 +95,20 @@ pub struct DaemonArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Install the daemon as a systemd service, enable and start it
+    /// Install the daemon as a systemd service, then enable and start it
     Install(install::InstallArgs),
-    /// Put another program in the place of a running daemon, while containers, their network and names go on
+    /// Replace the binary of a running daemon without interrupting containers, networking or DNS
     Upgrade(upgrade::UpgradeArgs),
 }
 
 impl DaemonArgs {
-    /// Whether a daemon that runs is asked, and none is to be started.
+    /// Returns whether the command is a request to a running daemon, as opposed to starting or installing a daemon.
     pub fn asks(&self) -> bool {
         matches!(self.verb, Some(Verb::Upgrade(_)))
     }
 }
 
-/// A flag for a daemon to be started that was given where one is asked that runs.
+/// Returns the first daemon startup flag given to `orca daemon upgrade`, where such flags have no effect.
 pub fn vain_flag(matches: &clap::ArgMatches) -> Option<String> {
     let daemon = matches.subcommand_matches("daemon").filter(|daemon| daemon.subcommand_name() == Some("upgrade"))?;
     let flags = DaemonArgs::augment_args(clap::Command::new("daemon"));
@@ -116,7 +117,7 @@ pub fn vain_flag(matches: &clap::ArgMatches) -> Option<String> {
     given.get_long().map(|name| format!("--{name}"))
 }
 
-/// Asks a daemon that runs.
+/// Runs a subcommand that connects to a running daemon.
 pub async fn ask(host: &Host, args: DaemonArgs) -> Result<()> {
     match args.verb {
         Some(Verb::Upgrade(args)) => upgrade::upgrade(host, args).await,
@@ -124,7 +125,7 @@ pub async fn ask(host: &Host, args: DaemonArgs) -> Result<()> {
     }
 }
 
-/// `KIND=COUNT`.
+/// Parses a generic resource in the form `KIND=COUNT`.
 fn generic(text: &str) -> Result<(String, u64), String> {
     let (kind, count) = text.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
@@ -133,7 +134,7 @@ fn generic(text: &str) -> Result<(String, u64), String> {
     }
 }
 
-/// `NAME=PATH`.
+/// Parses an `--add-runtime` value in the form `NAME=PATH`.
 fn runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
     let path = PathBuf::from(path);
@@ -146,18 +147,18 @@ fn runtime(text: &str) -> Result<(String, PathBuf), String> {
     Ok((name.to_owned(), path))
 }
 
-/// A path as a unit must have it, whose working directory is `/`.
+/// Makes a path absolute for use in a systemd unit, whose working directory is `/`.
 fn absolute(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string()
 }
 
-/// Runs the daemon until it is told to end, or installs it.
+/// Runs the daemon until it is stopped, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
     let default = crate::logging::config(args.log_driver.as_deref(), &args.log_opt)?;
     let filter = verbosity::filter(&args.log);
     let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
     if let Some(Verb::Install(install)) = args.verb {
-        // What is wrong with them is told now, and not by a unit that doesn't start.
+        // Validate these flags now, instead of installing a unit that fails to start.
         args.registries.settings()?;
         args.remote.remote()?;
         let mut words = args.registries.words();

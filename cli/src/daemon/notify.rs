@@ -1,9 +1,9 @@
-//! Tells systemd that the daemon is ready (sd_notify(3)): one datagram to a socket that the environment names.
+//! Notifies systemd that the daemon is ready (sd_notify(3)) by sending one datagram to `NOTIFY_SOCKET`.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Sends `READY=1` where somebody waits for it. A supervisor that cannot be told is no reason to fail.
+/// Sends `READY=1` if `NOTIFY_SOCKET` is set. A failure is only logged.
 pub fn ready() {
     let Some(name) = std::env::var("NOTIFY_SOCKET").ok().filter(|name| !name.is_empty()) else { return };
     let address = match name.strip_prefix('@') {

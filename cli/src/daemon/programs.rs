@@ -1,18 +1,19 @@
-//! The processes that outlive the daemon, all of them this very program.
+//! Commands that re-execute this binary as helper processes, such as the shims and netd, which outlive the daemon.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use shim::SealedBinary;
 
-/// Commands for them.
+/// A factory for the commands that start helper processes.
 pub struct OwnPrograms {
-    /// Shims run from a sealed copy in memory: a container that breaks out of its namespaces finds no file to overwrite.
+    /// Shims run from a sealed in-memory copy of the binary, so a container that escapes its namespaces finds no file
+    /// to overwrite.
     sealed: SealedBinary,
 }
 
 impl OwnPrograms {
-    /// Takes the copy.
+    /// Creates the factory from a sealed copy of this binary.
     pub fn new(sealed: SealedBinary) -> Self {
         Self { sealed }
     }
@@ -38,7 +39,8 @@ impl agent::Programs for OwnPrograms {
     }
 
     fn netd(&self, run_dir: &Path) -> Command {
-        // This daemon's own program, whatever is in its file by now: an upgraded one takes over from it.
+        // Run this daemon's own binary even if the file has been replaced. The netd of an upgraded daemon takes over
+        // from it.
         let mut command = Command::new("/proc/self/exe");
         std::os::unix::process::CommandExt::arg0(&mut command, "orca");
         command.arg("netd").arg("--run-dir").arg(run_dir);

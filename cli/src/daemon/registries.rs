@@ -1,4 +1,4 @@
-//! The daemon's flags that concern registries.
+//! The daemon's registry flags.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,30 +8,30 @@ use image::registry::{Insecure, Proxies, Settings, origin};
 
 use crate::error::{Error, Result};
 
-/// Where certificates of registries are.
+/// The default directories for registry certificates.
 pub const CERTS: [&str; 2] = ["/etc/orca/certs.d", "/etc/docker/certs.d"];
-/// Seconds that a registry may be silent.
+/// The default idle timeout for registry connections, in seconds.
 const TIMEOUT: u64 = 30;
 
-/// How the daemon talks to registries.
+/// Registry options of the daemon
 #[derive(Debug, Args)]
 pub struct RegistryArgs {
-    /// Ask this server first for images of docker.io: an http:// or https:// URL
+    /// Preferred mirror for docker.io images: an http:// or https:// URL
     #[arg(long, value_name = "URL")]
     registry_mirror: Vec<String>,
-    /// Registry that may answer without TLS or with any certificate: HOST[:PORT] or ADDRESS/PREFIX
+    /// Allow plain HTTP or unverified TLS for a registry: HOST[:PORT] or ADDRESS/PREFIX
     #[arg(long, value_name = "REGISTRY")]
     insecure_registry: Vec<String>,
-    /// Directory with CAs and client certificates of registries, as HOST[:PORT]/ca.crt
+    /// Directory with registry CA and client certificates, laid out as HOST[:PORT]/ca.crt
     #[arg(long, value_name = "DIR", default_values = CERTS)]
     registry_certs: Vec<PathBuf>,
-    /// Seconds that a registry may be silent
+    /// Seconds to wait for data from a registry before timing out
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT, value_parser = clap::value_parser!(u64).range(1..=3600))]
     registry_timeout: u64,
 }
 
 impl RegistryArgs {
-    /// The flags for what is not the default, for a unit that is to say the same.
+    /// Returns the non-default settings as command-line arguments for the systemd unit.
     pub fn words(&self) -> Vec<String> {
         let texts =
             |flag: &str, values: &[String]| values.iter().map(|value| format!("{flag}={value}")).collect::<Vec<_>>();
@@ -46,7 +46,7 @@ impl RegistryArgs {
         words
     }
 
-    /// The settings that these flags make.
+    /// Validates the flags and converts them to registry settings.
     pub fn settings(&self) -> Result<Settings> {
         let mirrors =
             self.registry_mirror.iter().map(|text| origin::mirror(text).map_err(refused("--registry-mirror", text)));

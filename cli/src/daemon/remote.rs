@@ -1,5 +1,5 @@
-//! Commands of other machines: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`. Who may connect is root on this machine, so
-//! nobody may without a certificate of the daemon's CA.
+//! The TCP listener for remote clients: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`. A connected client has root
+//! access to this machine, so every client must present a certificate from the daemon's CA.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,34 +18,34 @@ use tokio_stream::{Stream, StreamExt};
 use crate::client::read_pem;
 use crate::error::{Error, Result};
 
-/// Where the daemon listens beside its own socket, and as whom.
+/// TCP listener and TLS options of the daemon
 #[derive(Debug, Args)]
 pub struct RemoteArgs {
-    /// Also answer commands of other machines: tcp://ADDRESS[:TLS_PORT], with --tlsverify
+    /// Also listen for remote clients on tcp://ADDRESS[:TLS_PORT] (requires --tlsverify)
     #[arg(short = 'H', long = "host", id = "listen", value_name = "tcp://ADDRESS[:TLS_PORT]")]
     listen: Vec<String>,
-    /// Answer only who has a certificate of the CA; -H demands it
+    /// Accept only clients with a certificate signed by the CA (required with -H)
     #[arg(long)]
     tlsverify: bool,
-    /// CA of the clients' certificates
+    /// Trust client certificates signed only by this CA
     #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/ca.pem")]
     tlscacert: PathBuf,
-    /// The daemon's certificate
+    /// Path to the daemon's TLS certificate file
     #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/cert.pem")]
     tlscert: PathBuf,
-    /// Its key
+    /// Path to the daemon's TLS key file
     #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/key.pem")]
     tlskey: PathBuf,
 }
 
-/// What to listen on.
+/// The TCP addresses to listen on, and their TLS configuration.
 pub struct Remote {
     addresses: Vec<SocketAddr>,
     config: Arc<ServerConfig>,
 }
 
 impl RemoteArgs {
-    /// What these flags mean; `None`: nothing beside the daemon's own socket.
+    /// Validates the flags and loads the certificates. Returns `None` if no TCP address was given.
     pub fn remote(&self) -> Result<Option<Remote>> {
         let addresses = self.listen.iter().map(|text| address(text)).collect::<Result<Vec<_>>>()?;
         let Some(first) = self.listen.first() else { return Ok(None) };
@@ -64,7 +64,7 @@ impl RemoteArgs {
         Ok(Some(Remote { addresses, config: Arc::new(identity.server(Clients::OfTheCa)?) }))
     }
 
-    /// The flags for what is not the default, for a unit that is to say the same.
+    /// Returns the non-default settings as command-line arguments for the systemd unit.
     pub fn words(&self) -> Vec<String> {
         let mut words: Vec<String> = self.listen.iter().map(|address| format!("--host={address}")).collect();
         if self.tlsverify {
@@ -94,7 +94,7 @@ fn address(text: &str) -> Result<SocketAddr> {
 }
 
 impl Remote {
-    /// Takes the ports, before anything else is begun. Nobody is answered yet.
+    /// Binds the ports without accepting connections yet. Called before the rest of the daemon starts.
     pub async fn bind(self) -> Result<Bound> {
         let mut listeners = Vec::new();
         for address in self.addresses {
@@ -108,20 +108,20 @@ impl Remote {
     }
 }
 
-/// Ports that are the daemon's.
+/// TCP ports that are bound but not yet accepting connections.
 pub struct Bound {
     listeners: Vec<TcpListener>,
     config: Arc<ServerConfig>,
 }
 
 impl Bound {
-    /// Answers; what comes is a client that has proved who it is.
+    /// Starts accepting connections. The stream yields only authenticated clients.
     pub fn accept(self) -> impl Stream<Item = io::Result<Client>> {
         for listener in &self.listeners {
             tracing::info!(address = ?listener.local_addr().ok(), "listening for commands of other machines");
         }
         let (_, config) = watch::channel(self.config);
-        // The handshake fails without a certificate of the CA.
+        // The handshake fails unless the client presents a certificate from the CA.
         ReceiverStream::new(api::listener::accept("tcp://", self.listeners, config, |_| Stage::Trusted)).map(Ok)
     }
 }

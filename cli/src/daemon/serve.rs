@@ -1,4 +1,4 @@
-//! A node's daemon from start to end.
+//! Daemon startup, serving and shutdown.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -32,44 +32,44 @@ pub(super) fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(
     move |error| Error::Start { action, reason: error.to_string() }
 }
 
-/// How a node is run.
+/// The configuration of a daemon.
 pub struct Options {
-    /// Where output goes.
+    /// The default logging configuration for containers.
     pub logging: Logging,
-    /// Image registries.
+    /// The image registry settings.
     pub registries: Settings,
-    /// Runtimes beside the built-in one.
+    /// Additional OCI runtimes, by name.
     pub runtimes: BTreeMap<String, PathBuf>,
-    /// Users of containers.
+    /// The user namespace remapping for containers.
     pub users: Option<UsersConfig>,
-    /// Where device specifications are; `None`: in the usual places.
+    /// The CDI specification directories. `None` selects the default directories.
     pub cdi: Option<Vec<PathBuf>>,
-    /// What the node says of itself.
+    /// The node's engine labels.
     pub labels: BTreeMap<String, String>,
-    /// What it has that services may ask for.
+    /// The generic resources that services can request.
     pub generic: BTreeMap<String, u64>,
-    /// Where commands of other machines come.
+    /// The TCP listener for remote clients.
     pub remote: Option<Remote>,
-    /// Where Prometheus may ask.
+    /// The address of the Prometheus metrics endpoint.
     pub metrics: Option<SocketAddr>,
-    /// Where it is for other nodes.
+    /// The addresses that the node uses in a cluster.
     pub addresses: Said,
-    /// What its manager knows of the log.
+    /// The highest feature level that this node's manager supports.
     pub level: u32,
-    /// Whether the node gets the image `orca/demo`.
+    /// Whether to import the `orca/demo` image.
     pub has_demo: bool,
 }
 
-/// Another program that is to be this node's daemon, and the file that it gets the name of.
+/// A new binary that is to replace this daemon.
 pub struct Successor {
-    /// The program.
+    /// The path of the new binary.
     pub next: PathBuf,
-    /// That of this daemon.
+    /// The path of the running daemon's binary, which the new binary replaces.
     pub program: PathBuf,
 }
 
-/// Runs a node until a signal, a reset or an upgrade ends it; the latter tells with what to go on. Containers, published ports and names
-/// go on without it.
+/// Runs the daemon until it is stopped by a signal, a reset or an upgrade. After an upgrade request, returns the binary
+/// to switch to. Containers, published ports and DNS keep working after the daemon exits.
 pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Result<Option<Successor>> {
     let Options {
         logging,
@@ -85,7 +85,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         level,
         has_demo,
     } = options;
-    // Signals from here on end the daemon in order, also while it starts.
+    // From here on, signals trigger a graceful shutdown, even during startup.
     let mut end = End::new()?;
     upgrade::reap()?;
     make_run_dir(&run_dir)?;
@@ -95,7 +95,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     };
     let program = own_program()?;
     let manager_socket = run_dir.join("manager.sock");
-    // Containers are taken over before anything else: they need no manager.
+    // Adopt existing containers first, because they do not need a manager.
     let (managers, status, ends) = cluster::ends(&manager_socket, &data_dir);
     let agent = start_agent(
         (&data_dir, &run_dir),
@@ -121,7 +121,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
 
     if has_demo {
         let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
-        // A full disk must not keep a node from running what it has.
+        // A full disk must not prevent the node from running its existing containers.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::provide(&images, &program)).await {
             tracing::error!(%error, "the built-in image is missing");
         }
@@ -174,7 +174,8 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         result = &mut api => return Err(broken(result)),
         result = &mut remote => return Err(broken(result)),
     }
-    // The agent first: it says goodbye to the manager; open streams would hold the servers up.
+    // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
+    // shutdown.
     if let Err(error) = agent.shutdown().await {
         tracing::error!(%error, "the agent's records may be behind; containers are found again all the same");
     }
@@ -185,11 +186,11 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     Ok(successor)
 }
 
-/// The file that this program was started from; by now there may be another one of its name.
+/// Returns the path that this binary was started from. The file at that path may have been replaced since.
 fn own_program() -> Result<PathBuf> {
     let program = std::env::current_exe().map_err(failed("find its own program"))?;
     let name = program.as_os_str().to_string_lossy();
-    // What the kernel adds to the name of a file that was replaced (proc(5)).
+    // The kernel appends this suffix to the path of a file that was replaced (proc(5)).
     Ok(name.strip_suffix(" (deleted)").map_or_else(|| program.clone(), PathBuf::from))
 }
 
@@ -198,7 +199,7 @@ pub(super) fn server() -> Server {
         .initial_stream_window_size(api::client::STREAM_WINDOW)
         .initial_connection_window_size(api::client::CONNECTION_WINDOW)
         .max_frame_size(api::client::FRAME_MAX)
-        // A client whose machine is gone is noticed, and what it waited for given up.
+        // Detect clients whose machine is down, and cancel their pending requests.
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(60)))
 }
 
@@ -251,7 +252,8 @@ fn broken(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinE
     Error::Start { action: "serve its clients", reason }
 }
 
-/// Others may look for the socket; what else is there has modes of its own.
+/// Creates the run directory. Other users may traverse it to reach the socket, and each file in it has its own
+/// permissions.
 fn make_run_dir(path: &Path) -> Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(path).map_err(|source| Error::File {
         action: "make",
@@ -261,11 +263,11 @@ fn make_run_dir(path: &Path) -> Result<()> {
 }
 
 async fn until(mut stopped: watch::Receiver<()>) {
-    // The sender says nothing; it is dropped.
+    // The sender never sends a value. Dropping it is the stop signal.
     while stopped.changed().await.is_ok() {}
 }
 
-/// The signals that end the daemon.
+/// The signals that shut down the daemon.
 struct End {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,

@@ -1,5 +1,5 @@
-//! Sockets of the daemon: made under another name, then moved into place, so that a client never finds one that is not ready, and a
-//! socket that a killed daemon left is replaced.
+//! The daemon's Unix sockets. Each is created under a temporary name and renamed into place. Clients therefore never
+//! see a socket that is not ready, and a stale socket from a killed daemon is replaced.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -8,19 +8,19 @@ use tokio::net::UnixListener;
 
 use crate::error::{Error, Result};
 
-/// The group that may use the daemon, where there is one of this name.
+/// The group that is allowed to use the daemon, if a group with this name exists.
 const GROUP: &str = "orca";
 
-/// Who may connect.
+/// The users that are allowed to connect to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Only root.
     Root,
-    /// Root, and the group `orca`.
+    /// Root and members of the `orca` group.
     Group,
 }
 
-/// Listens at `path`.
+/// Creates a listening socket at `path` with the given access permissions.
 pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
     let error = |source| Error::File { action: "listen at", path: path.into(), source };
     let draft = path.with_extension("new");
@@ -37,7 +37,7 @@ pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
     Ok(listener)
 }
 
-/// The group's number in the text of /etc/group (group(5)).
+/// Returns the GID of the `orca` group from the contents of `/etc/group` (group(5)).
 fn group_id(text: &str) -> Option<u32> {
     text.lines().find_map(|line| {
         let mut fields = line.split(':');

@@ -1,4 +1,4 @@
-//! Counts visits and keeps the number in a file, so that a volume shows its worth.
+//! Counts visits and stores the count in a file, to demonstrate volumes.
 
 use std::io::{Error, Result, Write};
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use super::http::{self, Request, Response};
 
-/// The number and where it is kept.
+/// The visit count and the file that stores it.
 struct Counter {
     file: PathBuf,
     count: Mutex<u64>,
@@ -23,7 +23,8 @@ impl Counter {
         Ok(Self { file: file.into(), count: Mutex::new(count) })
     }
 
-    /// One more; the file is replaced whole, so that a kill in between leaves the old number or the new.
+    /// Increments and returns the count. The file is replaced atomically, so a kill leaves either the old or the new
+    /// count.
     fn next(&self) -> Result<u64> {
         let mut count = self.count.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let next = *count + 1;
@@ -37,7 +38,7 @@ impl Counter {
     }
 }
 
-/// Serves the counter.
+/// Serves the counter over HTTP.
 pub fn serve(address: SocketAddr, file: &Path) -> Result<()> {
     let counter = Counter::open(file)?;
     http::serve(address, move |request: Request| match request.path.as_str() {

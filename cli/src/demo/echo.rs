@@ -1,19 +1,19 @@
-//! Sends datagrams back (RFC 862), to see published UDP ports at work.
+//! A UDP echo server (RFC 862) for testing published UDP ports.
 
 use std::io::Result;
 use std::net::{SocketAddr, UdpSocket};
 
-/// Largest datagram over IPv4.
+/// The maximum UDP payload over IPv4, in bytes.
 const DATAGRAM_MAX: usize = 65_507;
 
-/// Serves until the process ends.
+/// Echoes datagrams until the process exits.
 pub fn serve(address: SocketAddr) -> Result<()> {
     let socket = UdpSocket::bind(address)?;
     println!("listening on {address}");
     let mut buffer = vec![0; DATAGRAM_MAX];
     loop {
         let (length, peer) = socket.recv_from(&mut buffer)?;
-        // Who does not take the answer only harms itself.
+        // A failed reply affects only that client.
         let _ = socket.send_to(&buffer[..length], peer);
     }
 }

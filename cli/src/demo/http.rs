@@ -1,4 +1,4 @@
-//! As much of HTTP/1.1 (RFC 9112) as the demo needs: one request a connection, bounded in size and time.
+//! The subset of HTTP/1.1 (RFC 9112) that the demo needs: one request per connection, with size and time limits.
 
 use std::io::{BufRead, BufReader, Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -8,48 +8,46 @@ use std::time::Duration;
 
 use super::resolve;
 
-/// Bytes of a request's head, or of a response.
+/// The maximum size in bytes of a request head or a response.
 const SIZE_MAX: u64 = 64 * 1024;
-/// Connections served at once.
+/// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 128;
-/// Time for one read or write.
+/// The timeout for one read or write.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A request: what the programs look at.
+/// The parts of an HTTP request that the demo programs use.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The path, without what follows `?`.
+    /// The path without the query string.
     pub path: String,
-    /// Whether the other side is a browser that wants HTML.
+    /// Whether the client accepts HTML, as a browser does.
     pub wants_html: bool,
-    /// Who asks.
+    /// The client's address.
     pub peer: SocketAddr,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
-    /// 200, 404, 503.
+    /// The status code: 200, 404 or 503.
     pub status: u16,
-    /// Media type.
     pub content_type: &'static str,
-    /// The body.
     pub body: String,
 }
 
 impl Response {
-    /// Success, as plain text.
+    /// Returns a 200 response with a plain text body.
     pub fn text(body: String) -> Self {
         Self { status: 200, content_type: "text/plain; charset=utf-8", body }
     }
 
-    /// Nothing there.
+    /// Returns a 404 response.
     pub fn not_found() -> Self {
         Self { status: 404, ..Self::text("not found\n".into()) }
     }
 }
 
-/// Serves until the process ends; a thread a connection.
+/// Serves HTTP until the process exits, with one thread per connection.
 pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send + Sync + 'static) -> Result<()> {
     let listener = TcpListener::bind(address)?;
     println!("listening on {address}");
@@ -62,7 +60,7 @@ pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send +
         }
         let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
         std::thread::spawn(move || {
-            // Who hangs up early only harms itself.
+            // An early disconnect affects only that client.
             let _ = answer(connection, &*handler);
             open.fetch_sub(1, Ordering::Relaxed);
         });
@@ -105,7 +103,7 @@ fn read_request(mut reader: impl BufRead, peer: SocketAddr) -> Result<Request> {
     }
 }
 
-/// Asks `http://HOST[:PORT]/PATH` and returns the status and the body.
+/// Sends a GET request to `http://HOST[:PORT]/PATH` and returns the status and the body.
 pub fn get(url: &str) -> Result<(u16, String)> {
     let invalid = |what: &str| Error::new(ErrorKind::InvalidInput, format!("{url}: {what}"));
     let rest = url.strip_prefix("http://").ok_or_else(|| invalid("expected http://HOST[:PORT]/PATH"))?;

@@ -1,4 +1,4 @@
-//! A load generator: bounded in number, and shows who answered.
+//! A load generator that sends a fixed number of requests and shows which tasks responded.
 
 use std::collections::BTreeMap;
 use std::io::{Error, Result};
@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use super::http;
 
-/// What came back.
+/// The counts of responses and failures.
 #[derive(Debug, Default)]
 struct Tally {
-    /// The first line of each answer, which names the task.
+    /// The number of responses by first line, which names the task.
     answers: BTreeMap<String, u32>,
     failures: BTreeMap<String, u32>,
 }
 
-/// Asks `requests` times, `concurrency` at once, and prints a count for each answer.
+/// Sends `requests` requests, `concurrency` at a time, and prints a count for each distinct response.
 pub fn run(url: &str, requests: u32, concurrency: u32) -> Result<()> {
     let (next, tally, begin) = (AtomicU32::new(0), Mutex::new(Tally::default()), Instant::now());
     std::thread::scope(|scope| {

@@ -1,7 +1,10 @@
-//! What runs inside the image `orca/demo`, which is this very binary as a root file system.
+//! The programs in the `orca/demo` image, whose root filesystem is just this binary.
 //!
-//! `whoami` serves a page that names its task, node and peer · `counter` counts visits and keeps the number in a file ·
-//! `echo` sends datagrams back · `health` asks an address and exits 0 when it answers · `load` asks an address many times and prints what came back.
+//! - `whoami`: serves a page that shows its task, node and peer
+//! - `counter`: counts visits and stores the count in a file
+//! - `echo`: echoes UDP datagrams
+//! - `health`: requests a URL and exits with 0 on success
+//! - `load`: requests a URL many times and summarizes the responses
 
 mod counter;
 mod echo;
@@ -27,49 +30,49 @@ struct Demo {
 
 #[derive(Debug, Subcommand)]
 enum Mode {
-    /// Serve a page that names this task, its node and who asks
+    /// Serve a page that shows this task, its node and the client's address
     Whoami {
         /// Port to listen on
         #[arg(long, env = "PORT", default_value_t = 80)]
         port: u16,
-        /// A counter to show the visits of, such as http://counter:8000/
+        /// URL of a counter whose visit count to show, such as http://counter:8000/
         #[arg(long, env = "COUNTER")]
         counter: Option<String>,
     },
-    /// Count visits, and keep the number in a file
+    /// Count visits and store the count in a file
     Counter {
         /// Port to listen on
         #[arg(long, env = "PORT", default_value_t = 8000)]
         port: u16,
-        /// Where the number is kept
+        /// File that stores the count
         #[arg(long, env = "DATA", default_value = "/data/count")]
         file: PathBuf,
     },
-    /// Send every UDP datagram back to where it came from
+    /// Echo every UDP datagram back to its sender
     Echo {
         /// Port to listen on
         #[arg(long, env = "PORT", default_value_t = 7)]
         port: u16,
     },
-    /// Exit 0 when the address answers with success, 1 otherwise
+    /// Exit with 0 if the URL returns a successful response, otherwise with 1
     Health {
-        /// Such as http://127.0.0.1/health
+        /// URL to check, such as http://127.0.0.1/health
         url: String,
     },
-    /// Ask an address again and again
+    /// Send many requests to a URL
     Load {
-        /// Such as http://web/
+        /// URL to request, such as http://web/
         url: String,
-        /// How often
+        /// Number of requests to send
         #[arg(short = 'n', long, default_value_t = 100)]
         requests: u32,
-        /// How many at once
+        /// Number of concurrent requests
         #[arg(short, long, default_value_t = 4)]
         concurrency: u32,
     },
 }
 
-/// Runs one of the programs.
+/// Runs the demo program selected by `args`.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let demo = match Demo::try_parse_from(std::iter::once(OsString::from("orca demo")).chain(args)) {
         Ok(demo) => demo,
@@ -99,15 +102,15 @@ fn listen(port: u16) -> SocketAddr {
     SocketAddr::from(([0, 0, 0, 0], port))
 }
 
-/// The first process of a pid namespace ignores signals that it has no handler for (pid_namespaces(7)), so it needs one to end
-/// when it is asked to.
+/// Installs handlers that exit on SIGTERM and SIGINT. PID 1 of a PID namespace ignores signals for which it has no
+/// handler (pid_namespaces(7)).
 fn end_on_sigterm() {
     extern "C" fn end(_signal: libc::c_int) {
         // SAFETY: _exit(2) is async-signal-safe.
         unsafe { libc::_exit(0) }
     }
     for signal in [libc::SIGTERM, libc::SIGINT] {
-        // SAFETY: the handler is a function with the signature that signal(2) asks for, and only calls _exit(2).
+        // SAFETY: the handler has the signature that signal(2) requires, and only calls _exit(2).
         unsafe { libc::signal(signal, end as *const () as libc::sighandler_t) };
     }
 }

@@ -1,10 +1,10 @@
-//! A health probe.
+//! An HTTP health probe.
 
 use std::io::{Error, Result};
 
 use super::http;
 
-/// Succeeds when the address answers with a status below 400.
+/// Succeeds if the URL responds with a 2xx or 3xx status.
 pub fn probe(url: &str) -> Result<()> {
     match http::get(url)? {
         (200..400, body) => {

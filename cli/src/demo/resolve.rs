@@ -1,5 +1,5 @@
-//! Name to address with the name server of /etc/resolv.conf. The C library's resolver loads modules at run time, which a
-//! static program must not do.
+//! Resolves host names with the DNS server in `/etc/resolv.conf`. The C library's resolver loads modules at run time,
+//! which a static binary must not do.
 
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use net::plan::Family;
 
-/// Time for one answer.
+/// The timeout for one DNS query.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Questions before giving up.
+/// The maximum number of queries per lookup.
 const TRIES: usize = 3;
 
-/// The first IPv4 address of `host`, which may be an address itself.
+/// Returns the first IPv4 address of `host`, or `host` itself if it is an IP address.
 pub fn resolve(host: &str) -> Result<IpAddr> {
     if host == "localhost" {
         return Ok(IpAddr::from([127, 0, 0, 1]));

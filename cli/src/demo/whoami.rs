@@ -1,11 +1,11 @@
-//! A page that names its task, its node and who asks for it.
+//! Serves a page that shows the task, its node and the client's address.
 
 use std::io::Result;
 use std::net::SocketAddr;
 
 use super::http::{self, Request, Response};
 
-/// What the page tells, in order.
+/// Returns the fields shown on the page, in order.
 fn facts(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)> {
     let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| "unknown".into());
     let mut facts = vec![
@@ -25,7 +25,7 @@ fn facts(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)
     facts
 }
 
-/// Serves the page.
+/// Serves the page over HTTP.
 pub fn serve(address: SocketAddr, counter: Option<String>) -> Result<()> {
     http::serve(address, move |request| match request.path.as_str() {
         "/health" => Response::text("ok\n".into()),

@@ -1,4 +1,4 @@
-//! `orca image copy`: images between registries, nodes, directories and archives, as they are.
+//! `orca image copy`: copies images unchanged between registries, nodes, directories and archives.
 
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
@@ -24,10 +24,10 @@ use crate::node;
 use crate::output::format;
 use crate::registry::{self, push_image};
 
-/// Bytes of an archive that are written at once.
+/// The write buffer size for archives, in bytes.
 const CHUNK: usize = 256 << 10;
 
-/// The end of `orca image copy --help`.
+/// The text printed at the end of `orca image copy --help`.
 pub const COPY_EXAMPLES: &str = "\
 Services never use a tag that exists only on a worker. To make an image that was built on a worker
 available to the cluster, run one of these on a manager:
@@ -43,19 +43,20 @@ node:WORKER/sha256:ID.";
 pub struct CopyArgs {
     #[command(flatten)]
     trust: Trust,
-    /// Every platform, or nothing: where a place can have all of them, that is so anyway
+    /// Copy all platforms or fail (the default if the target can store multiple platforms)
     #[arg(short, long, conflicts_with = "platform")]
     all: bool,
-    /// Only what the image has for this platform, such as linux/arm64
+    /// Copy only this platform, such as linux/arm64
     #[arg(long)]
     platform: Option<String>,
-    /// NAME[:TAG|@DIGEST] in a registry or the cluster's own, docker-daemon:IMAGE of this node, node:NODE/IMAGE of any, oci:DIR[:NAME], oci-archive:FILE[:NAME] or docker-archive:FILE[:IMAGE]
+    /// Image to copy: NAME[:TAG|@DIGEST] in a registry or the cluster registry, docker-daemon:IMAGE on this node,
+    /// node:NODE/IMAGE on any node, oci:DIR[:NAME], oci-archive:FILE[:NAME] or docker-archive:FILE[:IMAGE]
     source: String,
-    /// The same
+    /// Destination, in the same format as the source
     target: String,
 }
 
-/// Copies an image from place to place. What is on the way goes with the command, also when it is interrupted.
+/// Copies an image between two locations. Temporary data is removed when the command exits, even if it is interrupted.
 pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
     let (from, to) = (Location::parse(&args.source)?, Location::parse(&args.target)?);
     if to.has_one_platform() && args.all {
@@ -75,7 +76,7 @@ pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
                 let (path, docker) = (path.clone(), *docker);
                 on_disk(move || write_file(&layout, docker, &path)).await?;
             }
-            // The manager that was asked has it; now the others take it over.
+            // The connected manager now has the image. Replicate it to the other managers.
             (_, Location::Managers(name)) => {
                 push_image(&mut Client::connect(host).await?, &name.to_string(), false).await?;
             }
@@ -95,7 +96,7 @@ fn failed(error: ::image::Error) -> Error {
     Error::Registry(error.to_string())
 }
 
-/// Does what waits for the disk.
+/// Runs blocking disk I/O on the blocking thread pool.
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Registry("the copy was cut off".into()))?
 }
@@ -110,7 +111,7 @@ async fn source(host: &Host, from: &Location) -> Result<End> {
                 what: "a copy from a node of an older release".into(),
                 instead: "upgrade its daemon".into(),
             })?;
-            // An image without a name is asked for by its digest alone.
+            // An untagged image is requested by its digest alone.
             let name = found.references.first().map_or("unnamed", String::as_str);
             let name: Reference = name.parse().map_err(failed)?;
             let (way, name) = (way(&client), name.at_digest(digest));
@@ -132,8 +133,8 @@ async fn source(host: &Host, from: &Location) -> Result<End> {
     Ok(End::Layout(Arc::new(layout), label))
 }
 
-/// Returns the source for `wanted` on another node, which says that this is `reported`. If `wanted` is a digest or an id,
-/// the node cannot substitute another image.
+/// Returns the source for the image `wanted` on another node, which the node resolved to `reported`. If `wanted` is a
+/// digest or an ID, verifies that the node did not substitute another image.
 async fn pinned_source(way: Way, wanted: &str, reported: Reference) -> Result<End> {
     let Some(hex) = pinned_hex(wanted) else { return Ok(End::Node(way, reported)) };
     let matches = |digest: &Digest| digest.hex().starts_with(hex);
@@ -149,7 +150,7 @@ async fn pinned_source(way: Way, wanted: &str, reported: Reference) -> Result<En
     }
 }
 
-/// Returns the hexadecimal digits of `NAME@sha256:HEX`, `sha256:HEX`, or a bare id of at least 12 digits.
+/// Returns the hexadecimal digits of `NAME@sha256:HEX`, `sha256:HEX`, or a bare ID of at least 12 digits.
 fn pinned_hex(image: &str) -> Option<&str> {
     let prefixed = image.rsplit('@').next()?.strip_prefix("sha256:");
     let hex = prefixed.or((image.len() >= 12).then_some(image))?;
@@ -169,7 +170,7 @@ async fn target(host: &Host, to: &Location) -> Result<End> {
         }
         Location::Layout(dir, label) => (Layout::create(dir), label.clone()),
         Location::Archive { path, label, .. } => {
-            // Where there is room for the archive there should be for what goes into it.
+            // Stage the blobs next to the archive, because that filesystem is expected to have enough space.
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
             (Layout::passing(dir), label.clone())
         }
@@ -177,12 +178,13 @@ async fn target(host: &Host, to: &Location) -> Result<End> {
     Ok(End::Layout(Arc::new(layout.map_err(failed)?), label))
 }
 
-/// The connection by which the node answers that has an image, or is to have it, and what the image is called there.
+/// Returns a client for the node that holds or will receive the image, and the image's name on that node.
 async fn on_node(mut client: Client, location: &Location) -> Result<(Client, String)> {
     match location {
         Location::Node { node: Some(node), image } => Ok((node::reach(&mut client, node).await?.0, image.clone())),
         Location::Node { node: None, image } => Ok((client, image.clone())),
-        // Only managers can say who is in a cluster, and each has all of it.
+        // Resolving `self` fails on a worker, because only managers can list nodes. Every manager has all images of the
+        // cluster registry.
         location => {
             let name = location.name().map(ToString::to_string).unwrap_or_default();
             Ok((node::reach(&mut client, "self").await?.0, name))
@@ -190,14 +192,15 @@ async fn on_node(mut client: Client, location: &Location) -> Result<(Client, Str
     }
 }
 
-/// The same registries; where one of the names is of the cluster's own, such are looked up at the manager that is asked.
+/// Configures `registries` to reach the cluster registry through the connected manager, if any of `names` refers to
+/// that registry.
 pub async fn with_managers(host: &Host, registries: Registries, names: &[&Reference]) -> Result<Registries> {
     let Some(name) = names.iter().find(|name| name.domain() == CLUSTER_DOMAIN) else { return Ok(registries) };
     let (client, _) = on_node(Client::connect(host).await?, &Location::Managers(Reference::clone(name))).await?;
     Ok(registries.with_cluster(way(&client)))
 }
 
-/// Connections on which a node has its images read, and takes others, as a registry does.
+/// Returns a dialer for connections on which a node serves the registry API, for both pulling and pushing.
 pub fn way(client: &Client) -> Way {
     let images = client.images.clone();
     Arc::new(move || {
@@ -214,7 +217,7 @@ pub fn way(client: &Client) -> Way {
     })
 }
 
-/// Writes beside the file and renames, so that a file of that name is always a whole archive.
+/// Writes the archive to a temporary file and renames it, so that `path` never holds a partial archive.
 fn write_file(layout: &Layout, docker: bool, path: &Path) -> Result<()> {
     let staged = PathBuf::from(format!("{}.{}.tmp", path.display(), std::process::id()));
     let failure = |source| Error::File { action: "write", path: path.into(), source };

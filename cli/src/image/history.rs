@@ -1,4 +1,4 @@
-//! `orca history`.
+//! The `orca history` command.
 
 use api::image::{HistoryRequest, HistoryStep};
 use clap::Args;
@@ -12,30 +12,30 @@ use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 use template::Value;
 
-/// Characters of CREATED BY unless told not to shorten.
+/// The maximum number of characters in the CREATED BY column, unless `--no-trunc` is given.
 const CREATED_BY_MAX: usize = 45;
-/// The year 2000: nobody has made an image before.
+/// The start of the year 2000. Earlier creation times are placeholders, not real build times.
 const EPOCH: Timestamp = Timestamp(946_684_800 * 1_000_000_000);
 
 /// Arguments of `orca history`.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// Only ids
+    /// Only show image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Do not shorten ids and commands
+    /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Sizes and times for people; =false for bytes and dates
+    /// Print sizes and dates in human readable format (--human=false for bytes and timestamps)
     #[arg(short = 'H', long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     human: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
-    /// Only if the image is of this platform
+    /// Require the image to match this platform
     #[arg(long)]
     platform: Option<String>,
-    /// An image
+    /// Image name or ID
     image: String,
 }
 
@@ -45,7 +45,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("ID", "IMAGE"), ("CreatedSince", "CREATED")],
 };
 
-/// Shows how an image was made, the last step first.
+/// Shows the history of an image, newest step first.
 pub async fn history(host: &Host, args: HistoryArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = HistoryRequest { image: args.image.clone(), platform: args.platform.clone() };
@@ -80,7 +80,7 @@ impl HistoryArgs {
         let created = Timestamp(step.created_at);
         let since = match self.human {
             false => created.to_rfc3339(),
-            // Of builds that give everything one time.
+            // Reproducible builds give every step the same fixed timestamp.
             true if created <= EPOCH => "N/A".into(),
             true => human::ago(created, now),
         };

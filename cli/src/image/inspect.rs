@@ -1,4 +1,4 @@
-//! `orca image inspect`, in Docker's JSON shape.
+//! `orca image inspect`, which prints Docker's JSON format.
 
 use std::collections::BTreeSet;
 
@@ -18,24 +18,24 @@ use crate::{inspect, registry};
 /// Arguments of `orca image inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Only if the image is of this platform: OS[/ARCHITECTURE[/VARIANT]]
+    /// Require the image to match this platform: OS[/ARCHITECTURE[/VARIANT]]
     #[arg(long)]
     platform: Option<Platform>,
-    /// As its registry has it; nothing is pulled
+    /// Inspect the image in its registry without pulling it
     #[arg(long)]
     remote: bool,
-    /// The registry may answer without TLS, or with any certificate
+    /// Allow plain HTTP or unverified TLS for the registry
     #[arg(long, requires = "remote")]
     insecure: bool,
-    /// Images
+    /// Image names or IDs
     #[arg(required = true)]
     images: Vec<String>,
 }
 
-/// Prints an array with one object an image.
+/// Prints a JSON array with one object per image.
 pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     if args.remote {
         let platform = args.platform.unwrap_or_else(Platform::host);
@@ -53,7 +53,7 @@ pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     .await
 }
 
-/// An image here is of one platform.
+/// Verifies that a local image, which has a single platform, matches the requested platform.
 fn check(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
     let Some(wanted) = wanted else { return Ok(()) };
     let part = |key: &str| image.get(key).and_then(Json::as_str).unwrap_or_default();
@@ -67,13 +67,13 @@ fn check(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
     Err(Error::NotFound { kind: "image", name: format!("{name} of platform {wanted} (it is of {has})") })
 }
 
-/// Docker's object for the image of a name.
+/// Looks up an image by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let request = InspectImageRequest { image: name.to_owned() };
     Ok(describe(&client.node.inspect_image(request).await?.into_inner()))
 }
 
-/// The same for an image as its registry has it: the size is that of the compressed layers.
+/// Returns Docker's inspect object for an image in a registry. The size is that of the compressed layers.
 async fn remote(host: &Host, name: &str, platform: &Platform, insecure: bool) -> Result<Json> {
     let invalid = |error: ::image::Error| Error::Registry(error.to_string());
     let reference = name.parse::<Reference>().map_err(invalid)?.with_default_tag();
@@ -98,7 +98,7 @@ async fn remote(host: &Host, name: &str, platform: &Platform, insecure: bool) ->
     }))
 }
 
-/// In Docker's order.
+/// Builds Docker's inspect object for an image, with fields in Docker's order.
 fn describe(image: &Image) -> Json {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
     let text = |key: &str| document.get(key).and_then(Json::as_str).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `orca images`.
+//! The `orca images` command.
 
 use std::collections::BTreeMap;
 
@@ -23,19 +23,19 @@ pub struct ListArgs {
     /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Only images that fit, such as dangling=true or reference=PATTERN
+    /// Filter output based on conditions provided, such as dangling=true or reference=PATTERN
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only ids
+    /// Only show image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Do not shorten ids
+    /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Only images of this name, or that fit this pattern
+    /// Only show images with this name or that match this pattern
     reference: Option<String>,
 }
 
@@ -52,7 +52,7 @@ struct Row<'a> {
     digest: String,
 }
 
-/// Lists images, one row a name.
+/// Lists images, with one row per name.
 pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, KEYS)?;
     let format = listing_format(args.format, args.quiet, |config| &config.images_format)?;
@@ -65,7 +65,7 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     let mut images = client.node.list_images(request).await?.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at));
     let images = select(images, &filters, now)?;
-    // A row has a digest of its own only where that is asked for: two registries may have given one tag two of them.
+    // Split rows by digest only if digests are shown, because one tag can have several digests.
     let with_digests = args.digests || format.mentions(".Digest");
     let mut rows: Vec<Row<'_>> = images.iter().flat_map(|image| rows(image, with_digests)).collect();
     rows.retain(|row| fits_name(row, pattern.as_deref(), &filters));
@@ -86,19 +86,19 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     Listing { kind: KIND, headers: HEADERS, columns }.print(&format, &values)
 }
 
-/// The images that fit what does not depend on their names.
+/// Applies the filters that do not depend on image names.
 fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<Image>> {
     let dangling = filters.switch("dangling")?;
     let until = filters.values("until").map(|text| {
         let refuse = |reason| Error::Flag { flag: "--filter", value: format!("until={text}"), reason };
         clock::parse(text, now).map(|at| at.0).map_err(refuse)
     });
-    // Of several moments each counts.
+    // If several times are given, all of them apply.
     let before = filters.values("before").map(|name| moment(&images, name)).chain(until).collect::<Result<Vec<_>>>()?;
     let since = filters.values("since").map(|name| moment(&images, name)).collect::<Result<Vec<_>>>()?;
     let fits = |image: &Image| {
         let is_named = !image.references.is_empty();
-        // One that is known by digest alone is neither the one nor the other.
+        // An image that is known only by digest matches both `dangling=true` and `dangling=false`.
         dangling.is_none_or(|wanted| if wanted { !is_named } else { is_named || !image.digests.is_empty() })
             && before.iter().all(|moment| image.created_at < *moment)
             && since.iter().all(|moment| image.created_at > *moment)
@@ -107,7 +107,7 @@ fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<I
     Ok(images.into_iter().filter(fits).collect())
 }
 
-/// When the image that a filter names was made.
+/// Returns the creation time of the image named in a `before` or `since` filter.
 fn moment(images: &[Image], name: &str) -> Result<i64> {
     let tagged = format!("{name}:latest");
     let bare = name.trim_start_matches("sha256:");
@@ -165,12 +165,12 @@ fn short(id: &str, whole: bool) -> String {
     if whole { id.into() } else { id.trim_start_matches("sha256:").chars().take(12).collect() }
 }
 
-/// An image under the first of its names.
+/// Returns the table row for the first name of an image.
 pub fn first_row(image: &Image, now: Timestamp, whole: bool) -> Json {
     rows(image, false).first().map_or(Json::Null, |row| describe(row, now, whole))
 }
 
-/// Docker's keys for one image of one name.
+/// Returns the fields that Docker's `images --format` provides for one row.
 fn describe(row: &Row<'_>, now: Timestamp, whole: bool) -> Json {
     let created = Timestamp(row.image.created_at);
     json!({

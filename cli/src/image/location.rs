@@ -1,4 +1,4 @@
-//! Where an image is that is copied: in skopeo's words, and on a node.
+//! The source and target locations of `image copy`: skopeo's transports, plus images on a node.
 
 use std::path::PathBuf;
 
@@ -8,42 +8,41 @@ use ::image::reference::CLUSTER_DOMAIN;
 
 use crate::error::{Error, Result};
 
-/// One end of a copy.
+/// The source or target of a copy.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Location {
-    /// `NAME`, `docker://NAME`: in a registry.
+    /// An image in a registry: `NAME` or `docker://NAME`.
     Registry(Reference),
-    /// `registry.orca/NAME`: what all managers of the cluster have.
+    /// An image in the cluster registry, which all managers store: `registry.orca/NAME`.
     Managers(Reference),
-    /// `docker-daemon:IMAGE`, `node:NODE/IMAGE`.
+    /// An image on a node: `docker-daemon:IMAGE` or `node:NODE/IMAGE`.
     Node {
-        /// Which node of the cluster; `None`: the one that is asked.
+        /// The cluster node, or `None` for the node that the client is connected to.
         node: Option<String>,
-        /// A name or an id.
+        /// The image name or ID.
         image: String,
     },
-    /// `oci:DIR[:NAME]`.
+    /// An OCI layout directory: `oci:DIR[:NAME]`.
     Layout(PathBuf, Option<Label>),
-    /// `oci-archive:FILE[:NAME]`, `docker-archive:FILE[:IMAGE]`.
+    /// An archive file: `oci-archive:FILE[:NAME]` or `docker-archive:FILE[:IMAGE]`.
     Archive {
-        /// The file.
         path: PathBuf,
-        /// Which image of it.
+        /// Selects an image within the archive.
         label: Option<Label>,
-        /// Whether `docker load` of any age must be able to read it.
+        /// Whether every version of `docker load` must be able to read the archive.
         docker: bool,
     },
 }
 
 impl Location {
-    /// Reads one.
+    /// Parses a location.
     ///
     /// # Errors
-    /// What is missing, or not supported.
+    /// Fails if a required part is missing or the transport is not supported.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |error: ::image::Error| Error::Registry(format!("{text}: {error}"));
         let (kind, rest) = text.split_once(':').unwrap_or(("", text));
-        // As in skopeo, a path has no colon.
+        // As in skopeo, a path cannot contain a colon.
         let (path, name) = rest.split_once(':').map_or((rest, None), |(path, name)| (path, Some(name)));
         let file = || match path {
             "" => Err(Error::Registry(format!("{text} names no file: expected {kind}:PATH[:NAME]"))),
@@ -62,7 +61,7 @@ impl Location {
             }
             "docker-daemon" if rest.is_empty() => Err(Error::Registry(format!("{text} names no image"))),
             "docker-daemon" => Ok(Self::Node { node: None, image: rest.to_owned() }),
-            // No tag of the image `node` has a slash.
+            // A tag cannot contain a slash, so this is not a tag of the image named `node`.
             "node" if rest.contains('/') => match rest.split_once('/') {
                 Some((node, image)) if !node.is_empty() && !image.is_empty() => {
                     Ok(Self::Node { node: Some(node.to_owned()), image: image.to_owned() })
@@ -82,12 +81,12 @@ impl Location {
         }
     }
 
-    /// Whether an image there is of one platform.
+    /// Returns whether this location can store only one platform of an image.
     pub fn has_one_platform(&self) -> bool {
         matches!(self, Self::Archive { docker: true, .. })
     }
 
-    /// The name in a registry, or in the cluster's own.
+    /// Returns the image reference if the location is a registry or the cluster registry.
     pub fn name(&self) -> Option<&Reference> {
         match self {
             Self::Registry(name) | Self::Managers(name) => Some(name),

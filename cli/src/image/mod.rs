@@ -1,4 +1,4 @@
-//! `orca image import|load|save|copy|ls|inspect|history|tag|rm|prune`.
+//! The `orca image` subcommands: `import`, `load`, `save`, `copy`, `ls`, `inspect`, `history`, `tag`, `rm` and `prune`.
 
 mod copy;
 mod history;

@@ -1,4 +1,4 @@
-//! `orca tag`.
+//! The `orca tag` command.
 
 use api::image::TagRequest;
 use clap::Args;
@@ -9,13 +9,13 @@ use crate::error::Result;
 /// Arguments of `orca tag`.
 #[derive(Debug, Args)]
 pub struct TagArgs {
-    /// An image
+    /// Source image name or ID
     source: String,
-    /// Its further name: NAME[:TAG]
+    /// New name for the image: NAME[:TAG]
     target: String,
 }
 
-/// Gives an image another name.
+/// Adds a tag that refers to an existing image.
 pub async fn tag(host: &Host, args: TagArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     client.images.tag(TagRequest { source: args.source, target: args.target }).await?;

@@ -1,4 +1,4 @@
-//! `orca image prune`.
+//! The `orca image prune` command.
 
 use api::image::PruneRequest;
 use clap::Args;
@@ -12,18 +12,18 @@ use crate::terminal;
 /// Arguments of `orca image prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Also images with names that no container uses
+    /// Remove all unused images, not just dangling ones
     #[arg(short, long)]
     all: bool,
-    /// Only some: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
+    /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
 
-/// Removes images that nothing needs.
+/// Removes unused images.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let which =
@@ -36,7 +36,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
 }
 
-/// Removes images and lists them; how many bytes that gave.
+/// Removes unused images without prompting and prints them. Returns the number of bytes reclaimed.
 pub async fn prune_now(client: &mut Client, all: bool, filters: Vec<String>) -> Result<u64> {
     let reply = client.images.prune(PruneRequest { all, filters }).await?.into_inner();
     let untagged = reply.untagged.iter().map(|name| format!("untagged: {name}"));

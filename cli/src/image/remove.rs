@@ -1,4 +1,4 @@
-//! `orca rmi`.
+//! The `orca rmi` command.
 
 use api::node::{RemoveImageReply, RemoveImageRequest};
 use clap::Args;
@@ -11,18 +11,18 @@ use crate::output::format;
 /// Arguments of `orca rmi`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Remove all its names; an image that a stopped container needs stays without one
+    /// Force removal of all the image's tags; an image used by a stopped container is kept untagged
     #[arg(short, long)]
     force: bool,
-    /// Only if the image is of this platform, or one of these
+    /// Remove the image only if it matches one of these platforms
     #[arg(long, value_delimiter = ',')]
     platform: Vec<String>,
-    /// Images
+    /// Image names or IDs
     #[arg(required = true)]
     images: Vec<String>,
 }
 
-/// Removes names, and images that have none left.
+/// Removes tags, and deletes images that have no tags left.
 pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
@@ -35,7 +35,7 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
                 format::write(&untagged.chain(deleted).collect::<String>())?;
             }
             Err(status) => {
-                // As in Docker: with force one that is not there is told, and no failure.
+                // As in Docker, a missing image is reported but is not a failure with `--force`.
                 failures += usize::from(!args.force || status.code() != Code::NotFound);
                 eprintln!("orca: {}", Error::from(status));
             }
@@ -44,7 +44,7 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// Removes it if it is of one of these platforms; none means any.
+/// Removes an image if it matches one of `platforms`. An empty list matches any platform.
 async fn remove_one(
     client: &mut Client,
     request: RemoveImageRequest,

@@ -1,4 +1,4 @@
-//! `orca save`.
+//! The `orca save` command.
 
 use std::path::{Path, PathBuf};
 
@@ -15,18 +15,18 @@ use crate::terminal;
 /// Arguments of `orca save`.
 #[derive(Debug, Args)]
 pub struct SaveArgs {
-    /// Write to a file instead of standard output
+    /// Write to a file, instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Only if the images are of this platform
+    /// Require the images to match this platform
     #[arg(long)]
     platform: Option<String>,
-    /// Images; a name without a tag means all its tags
+    /// Images to save; a name without a tag selects all of its tags
     #[arg(required = true)]
     images: Vec<String>,
 }
 
-/// Writes images into an archive that is an OCI layout and one of `docker save` at once.
+/// Writes images to an archive that is both an OCI layout and a `docker save` archive.
 pub async fn save(host: &Host, args: SaveArgs) -> Result<()> {
     if args.output.is_none() && terminal::stdout_is_terminal() {
         return Err(Error::Unsupported {
@@ -37,7 +37,7 @@ pub async fn save(host: &Host, args: SaveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = SaveRequest { images: args.images, platform: args.platform };
     let mut chunks = client.images.save(request).await?.into_inner();
-    // Nothing is written before the daemon has found every image.
+    // Write nothing until the daemon has found every image.
     let first = chunks.message().await?;
     match args.output {
         None => write(first, &mut chunks, &mut tokio::io::stdout(), Path::new("standard output")).await,
@@ -45,7 +45,7 @@ pub async fn save(host: &Host, args: SaveArgs) -> Result<()> {
     }
 }
 
-/// Writes beside the file and renames, so that a file of that name is always a whole archive.
+/// Writes the archive to a temporary file and renames it, so that `path` never holds a partial archive.
 async fn write_file(first: Option<SaveChunk>, chunks: &mut Streaming<SaveChunk>, path: &Path) -> Result<()> {
     let failed = |action| move |source| Error::File { action, path: path.into(), source };
     if path.exists() && !path.is_file() {
@@ -68,7 +68,7 @@ async fn write_file(first: Option<SaveChunk>, chunks: &mut Streaming<SaveChunk>,
     written
 }
 
-/// Writes all chunks of an archive to `path`.
+/// Writes all chunks of an archive to `out`. `path` is used only in error messages.
 async fn write(
     first: Option<SaveChunk>,
     chunks: &mut Streaming<SaveChunk>,

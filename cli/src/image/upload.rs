@@ -1,4 +1,4 @@
-//! Images from archives.
+//! `orca import` and `orca load`, which create images from archives.
 
 use std::io::Seek;
 use std::path::PathBuf;
@@ -21,16 +21,16 @@ use crate::{build, registry};
 /// Arguments of `orca import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// Apply a Dockerfile instruction to the image
+    /// Apply a Dockerfile instruction to the created image
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// Message for the image's history
+    /// Set the commit message for the imported image
     #[arg(short, long)]
     message: Option<String>,
-    /// Platform, such as linux/arm64
+    /// Platform of the image, such as linux/arm64
     #[arg(long)]
     platform: Option<String>,
-    /// A tar of a root file system, its URL, or - for standard input
+    /// Tarball of a root filesystem: a file, a URL, or - for STDIN
     file: PathBuf,
     /// Name of the image
     reference: Option<String>,
@@ -39,18 +39,18 @@ pub struct ImportArgs {
 /// Arguments of `orca load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// Read from a file instead of standard input
+    /// Read from a tar archive file, instead of STDIN
     #[arg(short, long)]
     input: Option<PathBuf>,
-    /// Do not print what was loaded
+    /// Suppress the load output
     #[arg(short, long)]
     quiet: bool,
-    /// Which platform of a multi-platform image
+    /// Load only this platform of a multi-platform image
     #[arg(long)]
     platform: Option<String>,
 }
 
-/// Makes an image from a root file system.
+/// Creates an image from a root filesystem tarball.
 pub async fn import(host: &Host, args: ImportArgs) -> Result<()> {
     let url = args.file.to_str().filter(|text| text.starts_with("http://") || text.starts_with("https://"));
     let mut source = match url {
@@ -73,7 +73,7 @@ pub async fn import(host: &Host, args: ImportArgs) -> Result<()> {
     format::write(&format!("{}\n", reply?.into_inner().id))
 }
 
-/// Takes over images from an archive of `docker save` or an OCI layout.
+/// Loads images from a `docker save` or OCI layout archive.
 pub async fn load(host: &Host, args: LoadArgs) -> Result<()> {
     let mut source = match &args.input {
         Some(path) => Source::open(path).await?,
@@ -99,7 +99,7 @@ pub async fn load(host: &Host, args: LoadArgs) -> Result<()> {
     format::write(&loaded.iter().map(|name| format!("Loaded image: {name}\n")).collect::<String>())
 }
 
-/// An archive on this machine.
+/// An archive to upload to the daemon.
 struct Source {
     path: PathBuf,
     reader: Box<dyn AsyncRead + Unpin + Send>,
@@ -115,7 +115,7 @@ impl Source {
         Ok(Self { path: path.into(), reader: Box::new(file) })
     }
 
-    /// Downloads a file of the web; one that is larger than the largest archive is refused.
+    /// Downloads an archive from a URL. Fails if it exceeds the maximum archive size.
     async fn fetch(text: &str) -> Result<Self> {
         let url = Url::parse(text).map_err(|error| Error::Files(format!("{text}: {error}")))?;
         let mut spool = build::spool()?;
@@ -129,7 +129,7 @@ impl Source {
     }
 }
 
-/// Sends the first part and then every chunk; ends early when the daemon has stopped listening.
+/// Sends the header and then all chunks of the archive. Returns early if the daemon stops reading.
 async fn upload<T>(source: &mut Source, parts: mpsc::Sender<T>, first: T, wrap: impl Fn(Vec<u8>) -> T) -> Result<()> {
     if parts.send(first).await.is_err() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `orca version`, `orca info` and `orca system df`: the node as a whole.
+//! `orca version`, `orca info` and `orca system df`: system-wide information about a node.
 
 mod node;
 mod shares;
@@ -10,7 +10,7 @@ pub use node::{InfoArgs, info};
 pub use usage::{UsageArgs, usage};
 pub use version::{VersionArgs, version};
 
-/// What Go calls this machine's architecture.
+/// Returns this machine's architecture under its Go name (`GOARCH`).
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

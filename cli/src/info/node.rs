@@ -1,4 +1,4 @@
-//! `orca info`.
+//! The `orca info` command.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,19 +18,19 @@ use crate::service::inspect::generic;
 /// Arguments of `orca info`.
 #[derive(Debug, Args)]
 pub struct InfoArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
 }
 
-/// Shows the node as a whole.
+/// Displays system-wide information.
 pub async fn info(host: &Host, args: InfoArgs) -> Result<()> {
     format::check(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let mut object = describe(&node, &host.context);
     let told = match client.images.get_registries(GetRegistriesRequest {}).await {
-        // A daemon of an earlier release.
+        // Daemons of earlier releases do not implement this RPC.
         Err(status) if status.code() == tonic::Code::Unimplemented => GetRegistriesReply::default(),
         reply => reply?.into_inner(),
     };
@@ -39,7 +39,7 @@ pub async fn info(host: &Host, args: InfoArgs) -> Result<()> {
     format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || people(&object))
 }
 
-/// Docker's object, as far as Orca has what it tells.
+/// Builds Docker's `info` object, as far as its fields apply to Orca.
 fn describe(node: &GetNodeReply, context: &str) -> Json {
     let description = node.description.clone().unwrap_or_default();
     let paused = node.containers_paused;
@@ -104,7 +104,7 @@ fn describe(node: &GetNodeReply, context: &str) -> Json {
     })
 }
 
-/// What the daemon was told of registries, and of the proxies on the way to them.
+/// Adds the daemon's registry and proxy settings to the `info` object.
 fn registries(object: &mut Json, told: &GetRegistriesReply) {
     let index = |name: &str, mirrors: &[String], secure: bool, official: bool| json!({ "Name": name, "Mirrors": mirrors, "Secure": secure, "Official": official });
     let mut indexes = serde_json::Map::new();
@@ -120,13 +120,13 @@ fn registries(object: &mut Json, told: &GetRegistriesReply) {
     object["NoProxy"] = told.no_proxy.clone().into();
 }
 
-/// The programs by name, with the one that is built in.
+/// Returns the `Runtimes` object: the configured runtimes and the built-in runtime, by name.
 fn runtimes(programs: &BTreeMap<String, String>) -> Json {
     let all = programs.iter().map(|(name, path)| (name.as_str(), path.as_str())).chain([("orca", "orca")]);
     all.collect::<BTreeMap<_, _>>().into_iter().map(|(name, path)| (name.to_owned(), json!({ "path": path }))).collect()
 }
 
-/// `name=seccomp,profile=builtin` as Docker shows it.
+/// Prints a security option such as `name=seccomp,profile=builtin` in Docker's layout.
 fn security_option(line: &mut impl FnMut(&str, String), option: &str) {
     for (key, value) in option.split(',').filter_map(|part| part.split_once('=')) {
         match key {
@@ -137,7 +137,7 @@ fn security_option(line: &mut impl FnMut(&str, String), option: &str) {
     }
 }
 
-/// A line for each, if there are any.
+/// Prints a heading and one line per item, or nothing if the list is empty.
 fn several(line: &mut impl FnMut(&str, String), words: &str, list: &Json) {
     let texts = texts(list);
     if !texts.is_empty() {
@@ -154,7 +154,7 @@ fn words(list: &Json) -> String {
     texts(list).join(" ")
 }
 
-/// The hosts that may be asked without TLS, and then the networks.
+/// Returns the insecure registries: host names first, then CIDR ranges.
 fn insecure(config: &Json) -> Vec<String> {
     let indexes = config["IndexConfigs"].as_object();
     let hosts = indexes.into_iter().flatten().filter(|(_, index)| index["Secure"] == false);

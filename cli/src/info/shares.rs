@@ -1,22 +1,22 @@
-//! How images share layers on the disk. Pure.
+//! Computes the disk space that images share through common layers. Pure.
 
 use std::collections::BTreeMap;
 
 use api::node::Image;
 
-/// A layer that lies on the same layers as another of the same content is one with it.
+/// A layer on disk. Two layers are the same only if they have the same content and the same parent layers.
 struct Layer {
     size: u64,
     images: usize,
-    /// Whether a container uses one of the images.
+    /// Whether a container uses any image that has this layer.
     active: bool,
 }
 
-/// The layers of a node's images.
+/// The distinct layers of a node's images, keyed by layer chain.
 pub struct Layers(BTreeMap<Vec<String>, Layer>);
 
 impl Layers {
-    /// Those of these images.
+    /// Collects the layers of `images`.
     pub fn of(images: &[Image]) -> Self {
         let mut layers: BTreeMap<Vec<String>, Layer> = BTreeMap::new();
         for image in images {
@@ -29,24 +29,24 @@ impl Layers {
         Self(layers)
     }
 
-    /// Bytes of all of them, each once.
+    /// Returns the total size in bytes, counting each layer once.
     pub fn size(&self) -> u64 {
         self.0.values().map(|layer| layer.size).sum()
     }
 
-    /// Bytes of those that no container needs.
+    /// Returns the size in bytes of the layers that no container uses.
     pub fn idle(&self) -> u64 {
         self.0.values().filter(|layer| !layer.active).map(|layer| layer.size).sum()
     }
 
-    /// Bytes of an image's layers that other images have, too.
+    /// Returns the size in bytes of the layers that `image` shares with other images.
     pub fn shared(&self, image: &Image) -> u64 {
         let others = |chain: &Vec<String>| self.0.get(chain).is_some_and(|layer| layer.images > 1);
         chains(image).filter(|(chain, _)| others(chain)).map(|(_, size)| size).sum()
     }
 }
 
-/// Each layer as all up to it, with its bytes.
+/// Returns each layer's chain (the layer and all its parents) together with the layer's size in bytes.
 fn chains(image: &Image) -> impl Iterator<Item = (Vec<String>, u64)> + '_ {
     let sizes = image.layer_sizes.iter().enumerate();
     sizes.map(|(index, size)| (image.layers.iter().take(index + 1).cloned().collect(), *size))

@@ -1,4 +1,4 @@
-//! The part of `orca info` that tells of the cluster.
+//! The Swarm section of `orca info`.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tonic::Status;
 use crate::client::Client;
 use crate::error::Result;
 
-/// How long the managers may take to say how many nodes there are. Where they have no leader they go on looking for one.
+/// The timeout for fetching the node count from the managers. Without a leader, they would keep retrying the request.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Docker's object.
+/// Builds the `Swarm` object of Docker's `info` output.
 pub async fn describe(client: &mut Client) -> Result<Json> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     if swarm.cluster.is_empty() {
@@ -39,7 +39,7 @@ pub async fn describe(client: &mut Client) -> Result<Json> {
     if !is_manager || swarm.locked {
         return Ok(object);
     }
-    // Without a leader there is nobody to ask, and the node's own part is worth showing all the same.
+    // Without a leader the request cannot be served, but the node's local information is still useful.
     let silent = "the managers have no leader: more than half of them must run and reach each other";
     let asked = tokio::time::timeout(PATIENCE, client.control.get_cluster(GetClusterRequest {})).await;
     match asked.unwrap_or_else(|_| Err(Status::unavailable(silent))) {
@@ -56,7 +56,7 @@ pub async fn describe(client: &mut Client) -> Result<Json> {
     Ok(object)
 }
 
-/// The lines for people.
+/// Prints the Swarm section in human-readable form.
 pub fn lines(swarm: &Json, line: &mut impl FnMut(&str, String)) {
     let text = |key: &str| match &swarm[key] {
         Json::String(text) => text.clone(),

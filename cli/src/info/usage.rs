@@ -1,4 +1,4 @@
-//! `orca system df`.
+//! The `orca system df` command.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use template::Value;
 /// Arguments of `orca system df`.
 #[derive(Debug, Args)]
 pub struct UsageArgs {
-    /// Every image, container and volume
+    /// Show detailed information on space usage
     #[arg(short, long)]
     verbose: bool,
-    /// table, json, or a Go template
+    /// Format output: table, json, or a Go template
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
 
-/// What is on the disk.
+/// The objects that use disk space on a node.
 struct Found {
     images: Vec<Image>,
     containers: Vec<Container>,
@@ -42,13 +42,13 @@ const SUMMARY: Listing<'_> = Listing {
     headers: &[("TotalCount", "TOTAL")],
 };
 
-/// Shows how much disk images, containers and volumes use.
+/// Shows the disk usage of images, containers, volumes and the build cache.
 pub async fn usage(host: &Host, args: UsageArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
     let volumes = ListVolumesRequest { size: true, ..Default::default() };
     let mut containers = client.node.list_containers(containers).await?.into_inner().containers;
-    // What is an image's counts there.
+    // The size of a container's image is counted under images.
     containers.iter_mut().for_each(|container| container.size_root_fs = None);
     let found = Found {
         images: client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
@@ -125,14 +125,14 @@ fn volume_rows(found: &Found) -> Vec<Json> {
     let row = |volume: &Volume| {
         let mut row = volume::row(volume);
         row["Links"] = volume.used_by.len().to_string().into();
-        // Files that are not Orca's own are not counted.
+        // Volumes whose files Orca does not manage have no size.
         row["Size"] = volume.size.map_or_else(|| "N/A".into(), human::sum).into();
         row
     };
     found.volumes.iter().map(row).collect()
 }
 
-/// Everything, with ids that are `whole` or as tables have them.
+/// Returns the rows of all four tables. IDs are truncated unless `no_trunc` is set.
 fn details(found: &Found, whole: bool) -> Json {
     let now = clock::now();
     json!({

@@ -1,4 +1,4 @@
-//! `orca version`.
+//! The `orca version` command.
 
 use std::fmt::Write as _;
 
@@ -14,15 +14,15 @@ use crate::output::format;
 /// Arguments of `orca version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
 }
 
-/// The version of what commands and daemons say to each other.
+/// The version of the API between the CLI and the daemon.
 const API_VERSION: &str = "1";
 
-/// Shows the versions of the client and, where one answers, of the daemon.
+/// Shows the version of the client and, if it is reachable, of the daemon.
 pub async fn version(host: &Host, args: VersionArgs) -> Result<()> {
     format::check(args.format.as_deref())?;
     let node = async {

@@ -1,89 +1,80 @@
-//! A list of manifests that is being put together: what `orca manifest` keeps until it is pushed. Pure.
+//! The local manifest list that `orca manifest` stores until it is pushed. Pure.
 
 use image::Digest;
 use image::manifest::{MEDIA_DOCKER_LIST, MEDIA_INDEX, MEDIA_MANIFEST};
 use serde::{Deserialize, Serialize};
 
-/// Version of the file.
+/// Version of the on-disk format.
 const VERSION: u32 = 1;
 
-/// A list.
+/// A local manifest list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct List {
     version: u32,
-    /// Its whole name.
+    /// The fully qualified reference of the list.
     pub name: String,
-    /// Its manifests, in the order in which they came.
+    /// The manifests, in the order in which they were added.
     pub entries: Vec<Entry>,
 }
 
-/// One manifest of a list.
+/// A manifest in a manifest list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Entry {
-    /// The whole name under which it was added.
+    /// The fully qualified reference under which the manifest was added.
     pub reference: String,
-    /// What is said of it.
     pub descriptor: Described,
 }
 
-/// A manifest as the list names it.
+/// The descriptor of a manifest, as it appears in a manifest list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Described {
-    /// Its media type.
     pub media_type: String,
-    /// In bytes.
+    /// Size of the manifest in bytes.
     pub size: u64,
-    /// Its digest.
     pub digest: Digest,
-    /// What it runs on.
     pub platform: Platform,
 }
 
-/// A platform with all that an index can say of it; of an image's config these are its own fields.
+/// The `platform` object of an image index. It can also be deserialized from an image config, which has the same fields
+/// at its top level.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Platform {
-    /// By Go's names.
+    /// The CPU architecture, as a Go `GOARCH` value.
     #[serde(default)]
     pub architecture: String,
-    /// The operating system.
     #[serde(default)]
     pub os: String,
-    /// Of the operating system.
     #[serde(default, rename = "os.version", skip_serializing_if = "Option::is_none")]
     pub os_version: Option<String>,
-    /// Of the operating system.
     #[serde(default, rename = "os.features", skip_serializing_if = "Vec::is_empty")]
     pub os_features: Vec<String>,
-    /// Of the architecture.
+    /// The CPU variant, such as `v8`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
 }
 
-/// What `annotate` says anew.
+/// The platform fields that `orca manifest annotate` changes. `None` keeps the current value.
 #[derive(Debug, Clone, Default)]
 pub struct Annotation {
-    /// The architecture.
     pub architecture: Option<String>,
-    /// The operating system.
     pub os: Option<String>,
-    /// Its version.
     pub os_version: Option<String>,
-    /// Its features, which are added.
+    /// OS features to add to the existing ones.
     pub os_features: Vec<String>,
-    /// The architecture's variant.
+    /// The CPU variant, such as `v8`.
     pub variant: Option<String>,
 }
 
 impl List {
-    /// An empty list.
+    /// Creates an empty manifest list.
     pub fn new(name: String) -> Self {
         Self { version: VERSION, name, entries: Vec::new() }
     }
 
-    /// Reads a list that was kept.
+    /// Parses a stored manifest list. Fails if its format version is newer than this binary supports.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let list: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if list.version > VERSION {
@@ -92,7 +83,7 @@ impl List {
         Ok(list)
     }
 
-    /// Adds a manifest; one of the same name takes the place of the earlier.
+    /// Adds a manifest, replacing any entry with the same reference.
     pub fn add(&mut self, entry: Entry) {
         match self.entries.iter_mut().find(|own| own.reference == entry.reference) {
             Some(own) => *own = entry,
@@ -100,7 +91,7 @@ impl List {
         }
     }
 
-    /// Says something else of the manifest of this name; `false` if there is none.
+    /// Updates the platform of the manifest with this reference. Returns `false` if the list has no such manifest.
     pub fn annotate(&mut self, reference: &str, annotation: Annotation) -> bool {
         let Some(entry) = self.entries.iter_mut().find(|entry| entry.reference == reference) else { return false };
         let platform = &mut entry.descriptor.platform;
@@ -117,7 +108,7 @@ impl List {
         true
     }
 
-    /// A manifest that does not say what it runs on.
+    /// Returns the reference of the first manifest that lacks an OS or architecture.
     pub fn incomplete(&self) -> Option<&str> {
         let is_silent = |entry: &&Entry| {
             entry.descriptor.platform.os.is_empty() || entry.descriptor.platform.architecture.is_empty()
@@ -125,7 +116,8 @@ impl List {
         self.entries.iter().find(is_silent).map(|entry| entry.reference.as_str())
     }
 
-    /// The list as registries have it: its media type, and its text. Docker's own form, unless a manifest is OCI's.
+    /// Returns the media type and JSON document to push. The result is an OCI index if any manifest is an OCI manifest,
+    /// and a Docker manifest list otherwise.
     pub fn index(&self) -> (&'static str, serde_json::Value) {
         let is_oci = self.entries.iter().any(|entry| entry.descriptor.media_type == MEDIA_MANIFEST);
         let media_type = if is_oci { MEDIA_INDEX } else { MEDIA_DOCKER_LIST };

@@ -1,5 +1,5 @@
-//! `orca manifest create|annotate|inspect|push|rm`: images as registries have them, with all of their platforms.
-//! This program itself asks the registries; nothing comes to the node.
+//! `orca manifest create|annotate|inspect|push|rm`: manages multi-platform images in registries. The CLI contacts the
+//! registries directly and pulls nothing to the node.
 
 mod list;
 mod store;
@@ -18,32 +18,32 @@ use crate::output::format;
 use crate::registry;
 use list::{Annotation, Described, Entry, List, Platform};
 
-/// `orca manifest VERB`.
+/// Subcommands of `orca manifest`.
 #[derive(Debug, Subcommand)]
 pub enum ManifestVerb {
-    /// Put a list of manifests together, to be annotated and pushed
+    /// Create a local manifest list for annotating and pushing to a registry
     Create(CreateArgs),
-    /// Say what a manifest of a list runs on
+    /// Add platform information to a manifest in a local manifest list
     Annotate(AnnotateArgs),
-    /// Show a manifest or a list, as its registry has it or as it was put together
+    /// Display an image manifest, or manifest list
     Inspect(InspectArgs),
-    /// Push a list with all that it names
+    /// Push a manifest list and its manifests to a repository
     Push(PushArgs),
-    /// Forget lists that were put together
+    /// Delete one or more manifest lists from local storage
     Rm(RemoveArgs),
 }
 
 /// Arguments of `orca manifest create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Add to a list that was begun
+    /// Amend an existing manifest list
     #[arg(short, long)]
     amend: bool,
     #[command(flatten)]
     trust: Trust,
-    /// Name of the list
+    /// Name of the manifest list
     list: String,
-    /// Manifests in registries
+    /// Image manifests to add, as registry references
     #[arg(required = true)]
     manifests: Vec<String>,
 }
@@ -51,24 +51,24 @@ pub struct CreateArgs {
 /// Arguments of `orca manifest annotate`.
 #[derive(Debug, Args)]
 pub struct AnnotateArgs {
-    /// Architecture
+    /// Set architecture
     #[arg(long)]
     arch: Option<String>,
-    /// Operating system
+    /// Set operating system
     #[arg(long)]
     os: Option<String>,
-    /// Features of the operating system
+    /// Set operating system feature
     #[arg(long, value_delimiter = ',')]
     os_features: Vec<String>,
-    /// Version of the operating system
+    /// Set operating system version
     #[arg(long)]
     os_version: Option<String>,
-    /// Variant of the architecture
+    /// Set architecture variant
     #[arg(long)]
     variant: Option<String>,
-    /// Name of the list
+    /// Name of the manifest list
     list: String,
-    /// A manifest of it
+    /// Manifest in the list to annotate
     manifest: String,
 }
 
@@ -77,10 +77,10 @@ pub struct AnnotateArgs {
 pub struct InspectArgs {
     #[command(flatten)]
     trust: Trust,
-    /// With name and descriptor, and of a list every manifest
+    /// Include the reference and descriptor, and every manifest of a list
     #[arg(short, long)]
     verbose: bool,
-    /// [LIST] MANIFEST
+    /// Manifest or manifest list, or a local list and one of its manifests: [LIST] MANIFEST
     #[arg(required = true, num_args = 1..=2, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -90,43 +90,44 @@ pub struct InspectArgs {
 pub struct PushArgs {
     #[command(flatten)]
     trust: Trust,
-    /// Forget the list once it is pushed
+    /// Remove the local manifest list after push
     #[arg(short, long)]
     purge: bool,
-    /// Name of the list
+    /// Name of the manifest list
     list: String,
 }
 
 /// Arguments of `orca manifest rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Names of lists
+    /// Names of the manifest lists
     #[arg(required = true)]
     lists: Vec<String>,
 }
 
-/// Whether the registries that are named may be insecure.
+/// The `--insecure` flag, shared by the commands that contact a registry.
 #[derive(Debug, Args)]
 pub struct Trust {
-    /// The registries may answer without TLS, or with any certificate
+    /// Allow communication with an insecure registry (plain HTTP or an unverified certificate)
     #[arg(long)]
     insecure: bool,
 }
 
 impl Trust {
-    /// The registries of these names, as this program itself talks to them.
+    /// Returns a registry client for direct access from the CLI. With `--insecure`, the registries of `names` are
+    /// treated as insecure.
     pub fn registries(&self, names: &[&Reference]) -> Registries {
         let insecure = names.iter().filter(|_| self.insecure);
         registry::direct(insecure.map(|name| Insecure::Host(name.domain().to_ascii_lowercase())).collect())
     }
 
-    /// The same, and the cluster's own.
+    /// Like [`Self::registries`], but the client can also reach the cluster's built-in registry.
     async fn reach(&self, host: &Host, names: &[&Reference]) -> Result<Registries> {
         with_managers(host, self.registries(names), names).await
     }
 }
 
-/// Carries a verb out.
+/// Runs an `orca manifest` subcommand.
 pub async fn run(host: &Host, verb: ManifestVerb) -> Result<()> {
     match verb {
         ManifestVerb::Create(args) => create(host, args).await,
@@ -142,7 +143,7 @@ fn parse(text: &str) -> Result<Reference> {
     Ok(name.with_default_tag())
 }
 
-/// A name in a registry, and who one is there.
+/// Parses an image reference and looks up the stored credentials for its registry.
 pub fn place(text: &str) -> Result<Place> {
     let reference = parse(text)?;
     let credentials = registry::logged_in(&reference)?;
@@ -178,7 +179,7 @@ async fn entry(registries: &Registries, place: &Place) -> Result<Entry> {
         return Err(Error::NotConverged(format!("{reference} is a manifest list: name the manifests in it by digest")));
     }
     let config = registries.document(place, &config_of(&reference, &document)?).await?;
-    // Where the config is no image's, the platform is for `annotate` to say.
+    // If the config is not an image config, the platform stays empty until `annotate` sets it.
     let platform: Platform = serde_json::from_slice(&config).unwrap_or_default();
     let Descriptor { media_type, digest, size, .. } = document.descriptor;
     Ok(Entry { reference, descriptor: Described { media_type, size, digest, platform } })
@@ -229,7 +230,8 @@ async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     format::write(&format!("{}\n", String::from_utf8_lossy(&bytes)))
 }
 
-/// A manifest or list as its registry has it.
+/// Fetches a manifest or manifest list from its registry. With `--verbose`, `known` replaces the descriptor that the
+/// registry returns.
 async fn remote(host: &Host, args: &InspectArgs, name: &str, known: Option<&Described>) -> Result<Value> {
     let place = place(name)?;
     let registries = args.trust.reach(host, &[&place.reference]).await?;
@@ -258,7 +260,7 @@ fn parsed(name: &str, document: &Document) -> Result<Value> {
     serde_json::from_slice(&document.bytes).map_err(|error| Error::Registry(format!("{name}: {error}")))
 }
 
-/// As Docker shows one.
+/// Returns a manifest in the format of `docker manifest inspect --verbose`.
 fn verbose(reference: &str, described: &Value, document: &Document, manifest: Value) -> Value {
     let is_oci = document.descriptor.media_type == image::manifest::MEDIA_MANIFEST;
     let key = if is_oci { "OCIManifest" } else { "SchemaV2Manifest" };
@@ -273,7 +275,7 @@ async fn push(host: &Host, args: PushArgs) -> Result<()> {
         return Err(Error::NotConverged(reason));
     }
     for entry in &list.entries {
-        // What was added is what is pushed, whatever its tag means by now.
+        // Copy by digest, because the tag may have moved since the manifest was added.
         let named = parse(&entry.reference)?;
         let from = place(&format!("{}@{}", named.name(), entry.descriptor.digest))?;
         let registries = args.trust.reach(host, &[&from.reference, &to.reference]).await?;
@@ -287,7 +289,7 @@ async fn push(host: &Host, args: PushArgs) -> Result<()> {
     let registries = args.trust.reach(host, &[&to.reference]).await?;
     registries.put_manifest(&to, &Document { bytes, descriptor }).await?;
     if to.reference.domain() == CLUSTER_DOMAIN {
-        // As with a copy, the other managers take it over from the one that was asked.
+        // As with `image copy`, replicate the image from the manager that received it to the other managers.
         registry::push_image(&mut Client::connect(host).await?, &to.reference.to_string(), false).await?;
     }
     if args.purge {

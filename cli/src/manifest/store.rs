@@ -1,4 +1,4 @@
-//! Lists that were begun, in the user's directory of Docker's configuration, a file each.
+//! Stores local manifest lists in the user's Docker configuration directory, one file per list.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -11,7 +11,7 @@ use super::list::List;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
-/// Largest file that is read, in bytes.
+/// Maximum size of a manifest list file, in bytes.
 const FILE_MAX: u64 = 4 << 20;
 
 fn directory() -> Result<PathBuf> {
@@ -21,12 +21,13 @@ fn directory() -> Result<PathBuf> {
     })
 }
 
-/// A name may have any length and slashes; its digest has neither.
+/// Returns the path of a list's file. The file is named after the digest of the reference, because a reference can be
+/// long and contain slashes.
 fn path(name: &Reference) -> Result<PathBuf> {
     Ok(directory()?.join(format!("{}.json", Digest::of(name.to_string().as_bytes()).hex())))
 }
 
-/// The list of this name, if it was begun.
+/// Reads a local manifest list. Returns `None` if it does not exist.
 pub fn read(name: &Reference) -> Result<Option<List>> {
     let path = path(name)?;
     let failed = |source| Error::File { action: "read", path: path.clone(), source };
@@ -39,7 +40,7 @@ pub fn read(name: &Reference) -> Result<Option<List>> {
     Ok(Some(list))
 }
 
-/// Keeps a list.
+/// Saves a manifest list atomically.
 pub fn write(name: &Reference, list: &List) -> Result<()> {
     let (dir, path) = (directory()?, path(name)?);
     let failed = |source| Error::File { action: "write", path: path.clone(), source };
@@ -50,7 +51,7 @@ pub fn write(name: &Reference, list: &List) -> Result<()> {
     file.and_then(|mut file| file.write_all(&bytes)).and_then(|()| fs::rename(&staged, &path)).map_err(failed)
 }
 
-/// Forgets a list; `false` if there was none.
+/// Deletes a local manifest list. Returns `false` if it did not exist.
 pub fn remove(name: &Reference) -> Result<bool> {
     let path = path(name)?;
     match fs::remove_file(&path) {

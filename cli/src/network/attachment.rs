@@ -1,31 +1,31 @@
-//! `--network` of `run` and `create`: a name, or `name=NETWORK,ip=…,alias=…`. Pure.
+//! Parses `--network` of `run` and `create`: a network name, or `name=NETWORK,ip=…,alias=…`. Pure.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
-/// What the single flags beside `--network` say; they mean its first network.
+/// The standalone endpoint flags such as `--ip`, which apply to the first `--network`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct First {
-    /// `--network-alias`.
+    /// Values of `--network-alias`.
     pub aliases: Vec<String>,
-    /// `--link`.
+    /// Values of `--link`.
     pub links: Vec<String>,
-    /// `--ip`.
+    /// Value of `--ip`.
     pub ip: Option<Ipv4Addr>,
-    /// `--ip6`.
+    /// Value of `--ip6`.
     pub ip6: Option<Ipv6Addr>,
-    /// `--mac-address`.
+    /// Value of `--mac-address`.
     pub mac: Option<MacAddress>,
-    /// `--link-local-ip`.
+    /// Values of `--link-local-ip`.
     pub link_local: Vec<IpAddr>,
 }
 
-/// The networks of all `--network` flags, the one with the way out first.
+/// Parses all `--network` flags into a network mode. The network that provides the default gateway comes first.
 ///
 /// # Errors
-/// In words: a network twice, two values for one thing, what is not supported.
+/// Returns a message if a network or an option is specified twice, or if an option or combination is not supported.
 pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, String> {
     match values {
         [one] if one == "none" => return alone(NetworkMode::None, &first),
@@ -52,7 +52,7 @@ pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, Strin
             return Err(format!("network {} is named twice", spec.network));
         }
     }
-    // The sort is stable: without priorities the first one given stays the first.
+    // The sort is stable, so networks of equal priority keep their command-line order.
     parsed.sort_by_key(|spec| std::cmp::Reverse(spec.gateway_priority));
     Ok(NetworkMode::Networks(parsed))
 }
@@ -75,15 +75,15 @@ fn merge(spec: &mut AttachmentSpec, first: First) -> Result<(), String> {
     one(&mut spec.mac_address, mac, "mac-address")
 }
 
-/// `NAME[:ALIAS]`: what the container calls another, and what that is called.
+/// Parses `NAME[:ALIAS]` links into a map from alias to container name.
 ///
 /// # Errors
-/// A link without a name, or two of one alias.
+/// Returns a message if a name or alias is empty, or if an alias is used twice.
 pub fn links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
     let mut links = BTreeMap::new();
     for text in texts {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
-        // As Docker lists them, with the leading slash of a container's name.
+        // Also accept the form that Docker prints, `/name:/container/alias`.
         let (name, alias) = (name.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or(alias));
         if name.is_empty() || alias.is_empty() {
             return Err(format!("{text:?}: expected CONTAINER[:ALIAS]"));
@@ -157,10 +157,10 @@ fn attachment(value: &str) -> Result<AttachmentSpec, String> {
     Ok(spec)
 }
 
-/// What options of an endpoint say.
+/// Parses the `KEY=VALUE` driver options of an endpoint.
 ///
 /// # Errors
-/// An option that there is not, by name, or a value that makes no sense.
+/// Returns a message that names the unknown option or the invalid value.
 pub fn driver_options(options: &[String]) -> Result<EndpointOptions, String> {
     let mut parsed = EndpointOptions::default();
     for option in options {

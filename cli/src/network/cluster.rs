@@ -1,4 +1,4 @@
-//! Networks of the cluster: what managers know of them, and how one is made.
+//! Queries and creates cluster networks through the managers.
 
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use tonic::{Code, Status};
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// The driver whose networks are on all nodes that need them.
+/// Name of the driver for networks that span the nodes of a cluster.
 pub const OVERLAY: &str = "overlay";
-/// Looks for a new network on this node, and the time between two: together as long as an agent may be cut off unnoticed.
+/// The number of attempts and the interval when polling for a new network on this node. Their product is the time for
+/// which an agent can be disconnected without this being detected.
 const LOOKS: (u32, Duration) = (100, Duration::from_millis(50));
 
-/// The managers' networks, as nodes speak of them; none where this node is no manager. What the node itself has is told whatever
-/// managers say.
+/// Returns the cluster's networks in the node API's format, or an empty list if this node is not a manager. A failure
+/// only prints a warning, so that local networks can still be listed.
 pub async fn known(client: &mut Client) -> Vec<Network> {
     ask(client).await.unwrap_or_else(|error| {
         eprintln!("WARNING: networks of the cluster may be missing: {error}");
@@ -33,7 +34,7 @@ async fn ask(client: &mut Client) -> Result<Vec<Network>> {
         Err(status) => return Err(status.into()),
     };
     let networks: Result<Vec<model::Network>, api::Error> = networks.into_iter().map(TryInto::try_into).collect();
-    // What managers call `bridge` each node has for itself.
+    // Skip the managers' `bridge` network, because each node has a local one.
     Ok(networks?.into_iter().filter(|network| network.spec.name != "bridge").map(described).collect())
 }
 
@@ -42,7 +43,7 @@ fn described(network: model::Network) -> Network {
     let pool = |subnet: &IpSubnet| AddressRange {
         subnet: subnet.to_string(),
         range: spec.ipam.ranges.iter().find(|range| subnet.contains(range.network())).map(ToString::to_string),
-        // Where none is asked for, each node has its own.
+        // Empty if no gateway was specified. Each node then uses a different one.
         gateway: spec
             .ipam
             .gateways
@@ -74,7 +75,7 @@ fn described(network: model::Network) -> Network {
     Network { network: Some(network), driver, stack: Some(spec.stack.unwrap_or_default()), ..Network::default() }
 }
 
-/// Asks managers for the services on a network of theirs, if this node has told of none.
+/// Fetches the services on a cluster network from the managers, if this node reported none.
 pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<()> {
     let is_unheard_of = network.services.is_empty() && network.stack.is_some();
     if let Some(plain) = network.network.as_ref().filter(|_| is_unheard_of) {
@@ -83,8 +84,8 @@ pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<
     Ok(())
 }
 
-/// The services on a network with their tasks, as managers know them: a node without a part in it has not heard of them. None where this
-/// node is no manager.
+/// Fetches the services on a network, with their tasks, from the managers. A node that does not participate in the
+/// network has no record of them. Returns an empty list if this node is not a manager.
 async fn services(client: &mut Client, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
     let services = match client.control.list_services(ListServicesRequest::default()).await {
         Ok(reply) => reply.into_inner().services,
@@ -116,7 +117,8 @@ fn on_network(service: &Service, tasks: &[Task], network: &LocalNetwork) -> Serv
     }
 }
 
-/// Makes a network of the cluster; its id. Standalone containers of this node may join it when this returns.
+/// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
+/// that standalone containers can connect right away.
 pub async fn create(client: &mut Client, request: CreateRequest) -> Result<String> {
     let (name, attachable) = (request.name.clone(), request.attachable);
     let spec = create_request(request)?.spec().map_err(Status::from)?;

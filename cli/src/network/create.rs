@@ -11,44 +11,44 @@ use crate::output::format;
 /// Arguments of `orca network create`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Driver: bridge, macvlan or ipvlan; overlay for a network of the cluster
+    /// Driver to manage the network: bridge, macvlan, ipvlan, or overlay for a cluster-wide network
     #[arg(short, long, default_value = "bridge")]
     driver: String,
-    /// Subnet, as 10.7.0.0/24; chosen if none is given
+    /// Subnet in CIDR format, such as 10.7.0.0/24 (default: allocated automatically)
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     subnet: Vec<String>,
-    /// The node's address in the subnet
+    /// IPv4 or IPv6 gateway for the subnet
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// Part of the subnet that containers get addresses from
+    /// Allocate container IPs from a sub-range
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     ip_range: Vec<String>,
-    /// An address that belongs to something else: NAME=ADDRESS
+    /// Reserve an auxiliary IPv4 or IPv6 address for another device: NAME=ADDRESS
     #[arg(long, value_name = "NAME=ADDRESS")]
     aux_address: Vec<String>,
-    /// No way out
+    /// Restrict external access to the network
     #[arg(long)]
     internal: bool,
-    /// Standalone containers may join a network of the cluster, too; others they may always join
+    /// Allow standalone containers to attach to an overlay network (other networks always allow this)
     #[arg(long)]
     attachable: bool,
-    /// With IPv6
+    /// Enable IPv6 address assignment
     #[arg(long)]
     ipv6: bool,
-    /// With IPv4, unless false
+    /// Enable or disable IPv4 address assignment (default true)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     ipv4: Option<bool>,
-    /// Label: KEY[=VALUE]
+    /// Set metadata on a network
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Option of the driver: KEY=VALUE
+    /// Set driver specific options
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Name
+    /// Name of the network
     network: String,
 }
 
-/// Makes a network and prints its id.
+/// Creates a network and prints its ID.
 pub async fn create(host: &Host, args: Args) -> Result<()> {
     if let Some(text) = args.aux_address.iter().find(|text| !text.contains('=')) {
         return Err(refuse("--aux-address", text, "expected NAME=ADDRESS"));

@@ -12,25 +12,25 @@ use crate::inspect;
 /// Arguments of `orca network inspect`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Also the services on it: virtual addresses, tasks on all nodes, and the version of the state that this node has
+    /// Also show the services on the network: VIPs, tasks on all nodes, and the state version on this node
     #[arg(short, long)]
     verbose: bool,
-    /// json, or a Go template
+    /// Format output using 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Networks
+    /// Networks to inspect
     #[arg(required = true)]
     networks: Vec<String>,
 }
 
-/// Prints an array with one object a network, in Docker's shape.
+/// Prints a JSON array with one object per network, in Docker's format.
 pub async fn inspect(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let find = async |name: &str| find_with(&mut client, name, args.verbose).await;
     inspect::each(args.format.as_deref(), &args.networks, find).await
 }
 
-/// Docker's object for the network of a name.
+/// Looks up a network and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Value> {
     find_with(client, name, false).await
 }
@@ -45,7 +45,8 @@ async fn find_with(client: &mut Client, name: &str, services: bool) -> Result<Va
     Ok(value)
 }
 
-/// Docker's object for a service on a network, which names its tasks wherever they are; and what this node knows besides.
+/// Returns Docker's `inspect` object for a service on a network, with its tasks on all nodes. Orca adds each task's
+/// node and serving status, and the state version.
 fn service(network: &Network, endpoint: &ServiceEndpoint) -> Value {
     let id = network.network.as_ref().map(|network| network.id.as_str()).unwrap_or_default();
     let vips = endpoint.networks.iter().find(|on| on.network == id).map(|on| on.vips.join(",")).unwrap_or_default();
@@ -111,7 +112,7 @@ fn member(endpoint: &Endpoint) -> Value {
     let address = |v6: bool| endpoint.addresses.iter().find(|address| address.contains(':') == v6);
     json!({
         "Name": endpoint.name,
-        // A container has one endpoint on a network: the two name it.
+        // A container has only one endpoint per network, so its ID also identifies the endpoint.
         "EndpointID": endpoint.container,
         "MacAddress": endpoint.mac,
         "IPv4Address": address(false).cloned().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! `orca network doctor`: every stretch of the way between containers, as each node finds it.
+//! `orca network doctor`: checks every hop of the network path between containers, from each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +18,13 @@ use crate::{node, service};
 /// Arguments of `orca network doctor`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only what is broken
+    /// Only show failed checks
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
-    /// What that node finds, or all nodes of that service; none means everything
+    /// Check only this node, or only this service on all nodes (default: check everything)
     #[arg(value_name = "NODE|SERVICE")]
     name: Option<String>,
 }
@@ -35,10 +35,10 @@ const LISTING: Listing<'_> = Listing {
     headers: &[],
 };
 
-/// The tasks that serve, by the id of their service: where clients are to be led.
+/// The IDs of the tasks that should receive traffic, by service ID.
 type Serving = BTreeMap<String, BTreeSet<String>>;
 
-/// What managers know.
+/// The cluster state as reported by the managers.
 struct Known {
     nodes: Vec<Node>,
     services: Vec<Service>,
@@ -60,7 +60,7 @@ impl Known {
         node.map(|node| node.description.hostname.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| id.into())
     }
 
-    /// Nodes that say that they are reached where another one says so too.
+    /// Returns a finding for each node that advertises the same address as another node.
     fn twins(&self) -> Vec<(String, Finding)> {
         let twin = |node: &Node| {
             let (other, at) = node::twin(&self.nodes, node)?;
@@ -75,8 +75,8 @@ impl Known {
         self.nodes.iter().filter_map(twin).collect()
     }
 
-    /// Services of which a node leads clients to other tasks than those that serve. `now` is what the managers knew after it was
-    /// asked: what has changed meanwhile says nothing.
+    /// Returns a finding for each service whose backends on a node (`has`) differ from the serving tasks. `now` is the
+    /// managers' view after the node was queried. Services that changed in the meantime are skipped.
     fn behind(&self, now: &Serving, has: &[Behind]) -> Vec<Finding> {
         let finding = |has: &Behind| {
             let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
@@ -96,7 +96,7 @@ impl Known {
     }
 }
 
-/// Where clients are to be led, as the managers know it.
+/// Fetches the tasks that should receive traffic from the managers.
 async fn serving(client: &mut Client) -> Result<Serving> {
     let mut serving = Serving::new();
     for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
@@ -108,7 +108,7 @@ async fn serving(client: &mut Client) -> Result<Serving> {
     Ok(serving)
 }
 
-/// Has nodes examine the way, prints what they find, and fails if anything is broken.
+/// Runs the network checks on the selected nodes and prints the findings. Fails if any check failed.
 pub async fn doctor(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
@@ -136,7 +136,8 @@ pub async fn doctor(host: &Host, args: Args) -> Result<()> {
     print(&args, findings)
 }
 
-/// What a node can say of itself: a worker, or a manager that can't ask the others, which is a finding of its own.
+/// Runs the checks on this node only. Used on a worker, and on a manager that cannot query the cluster. In the second
+/// case, that error is reported as an additional finding.
 async fn of_this_node(client: &mut Client, args: Args, silent: Option<Error>) -> Result<()> {
     if let Some(name) = args.name.filter(|name| name != "self") {
         let instead = "run it on a manager that has a leader, or without a name for this node alone".into();
@@ -160,7 +161,7 @@ fn known_as(node: &Node) -> String {
     }
 }
 
-/// The nodes to ask, and the ids of the services that it is about; none: all.
+/// Returns the nodes to query and the IDs of the services to check. An empty service list means all services.
 fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'a Node>, Vec<String>)> {
     let members: Vec<&Node> =
         known.nodes.iter().filter(|node| !node.key.is_empty() || node.id.to_string() == own).collect();
@@ -178,7 +179,7 @@ fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'
     }
 }
 
-/// What a node finds; that it can't be asked is a finding, too.
+/// Runs the checks on one node. An unreachable node is reported as a finding.
 async fn examine(client: Client, node: &Node, is_own: bool, services: Vec<String>) -> ExamineReply {
     let unreachable = |what: String| {
         let advice = "see that the machine is up, that its daemon runs, and that it reaches a manager".into();

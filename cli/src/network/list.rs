@@ -18,24 +18,24 @@ use template::Value as Row;
 /// Arguments of `orca network ls`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only some: driver=, id=, name=, label=, scope=, type=custom|builtin, dangling=true|false
+    /// Filter output: driver=, id=, name=, label=, scope=, type=custom|builtin, dangling=true|false
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Whole ids
+    /// Do not truncate the output
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Only display network IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Also this node's containers on each, tasks that serve on all nodes, the version of their state, and virtual addresses
+    /// Also show the number of containers on this node, the serving tasks on all nodes, the state version, and VIPs
     #[arg(short, long)]
     verbose: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }
 
-/// Lists networks by name.
+/// Lists networks, sorted by name.
 pub async fn list(host: &Host, args: Args) -> Result<()> {
     let wanted = Wanted::parse(&args.filter)?;
     let format = listing_format(args.format, args.quiet || args.verbose, |config| &config.networks_format)?;
@@ -78,7 +78,8 @@ const VERBOSE: Listing<'_> = Listing {
     ..LISTING
 };
 
-/// A node tells of services only when it is asked for one network.
+/// Fetches the services of a network. This needs a separate request, because a node reports services only when a single
+/// network is inspected.
 async fn find_services(client: &mut Client, network: &mut Network) -> Result<()> {
     let request = InspectRequest { network: super::id(network).to_owned() };
     match client.networks.inspect_network(request).await {
@@ -89,7 +90,7 @@ async fn find_services(client: &mut Client, network: &mut Network) -> Result<()>
     super::cluster::add_services(client, network).await
 }
 
-/// What `inspect --verbose` says, in brief.
+/// Adds the `--verbose` columns, which summarize the output of `inspect --verbose`.
 fn add_summary(row: &mut Value, network: &Network) {
     let backends = || network.services.iter().flat_map(|service| &service.backends);
     let vips = |service: &ServiceEndpoint| {
@@ -120,7 +121,7 @@ fn row(network: &Network, plain: &LocalNetwork, id: String) -> Value {
     })
 }
 
-/// Which networks to list.
+/// The parsed `--filter` flags of `orca network ls`.
 #[derive(Debug)]
 struct Wanted {
     filters: Filters,

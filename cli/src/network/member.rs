@@ -12,49 +12,49 @@ use crate::error::Result;
 /// Arguments of `orca network connect`.
 #[derive(Debug, clap::Args)]
 pub struct ConnectArgs {
-    /// A further name there
+    /// Add network-scoped alias for the container
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     alias: Vec<String>,
-    /// A name of its own for another container: CONTAINER[:ALIAS]
+    /// Add link to another container: CONTAINER[:ALIAS]
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     link: Vec<String>,
-    /// IPv4 address there
+    /// IPv4 address (e.g., 172.30.100.104)
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
-    /// IPv6 address there
+    /// IPv6 address (e.g., 2001:db8::33)
     #[arg(long, value_name = "ADDRESS")]
     ip6: Option<Ipv6Addr>,
-    /// A further address there, for the link alone
+    /// Add a link-local address for the container
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     link_local_ip: Vec<IpAddr>,
-    /// The way out leads by the network with the highest; of equal ones by the one that was joined first
+    /// Highest gw-priority provides the default gateway; on a tie, the network connected first does
     #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     gw_priority: i64,
-    /// Option: com.docker.network.endpoint.ifname=NAME, com.docker.network.endpoint.sysctls=KEY=VALUE
+    /// Driver options: com.docker.network.endpoint.ifname=NAME, com.docker.network.endpoint.sysctls=KEY=VALUE
     #[arg(long, value_name = "KEY=VALUE")]
     driver_opt: Vec<String>,
-    /// Network
+    /// Network to connect to
     network: String,
-    /// Container
+    /// Container to connect
     container: String,
 }
 
 /// Arguments of `orca network disconnect`.
 #[derive(Debug, clap::Args)]
 pub struct DisconnectArgs {
-    /// A container that is not connected is no failure
+    /// Do not fail if the container is not connected
     #[arg(short, long)]
     force: bool,
-    /// Network
+    /// Network to disconnect from
     network: String,
-    /// Container
+    /// Container to disconnect
     container: String,
 }
 
-/// Adds a container to a network.
+/// Connects a container to a network. For a running container, this takes effect immediately.
 pub async fn connect(host: &Host, args: ConnectArgs) -> Result<()> {
     let given = args.driver_opt.join(",");
-    // As in Docker: an option with commas of its own is in quotes.
+    // As in Docker, an option that contains commas must be quoted.
     let fields = if given.is_empty() { Ok(Vec::new()) } else { model::csv::fields(&given) };
     let options = fields.and_then(|fields| driver_options(&fields));
     let options = options.map_err(|reason| refuse("--driver-opt", &given, &reason))?;
@@ -80,7 +80,7 @@ pub async fn connect(host: &Host, args: ConnectArgs) -> Result<()> {
     Ok(())
 }
 
-/// Takes a container off a network.
+/// Disconnects a container from a network. For a running container, this takes effect immediately.
 pub async fn disconnect(host: &Host, args: DisconnectArgs) -> Result<()> {
     let DisconnectArgs { force, network, container } = args;
     let mut client = Client::connect(host).await?;

@@ -24,30 +24,30 @@ use crate::output::format::natural;
 use attachment::driver_options;
 pub use attachment::{First, attachments, links};
 
-/// What to do with networks.
+/// Subcommands of `orca network`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// List networks
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Make a network
+    /// Create a network
     Create(Box<create::Args>),
-    /// Show all about networks
+    /// Display detailed information on one or more networks
     Inspect(describe::Args),
-    /// Remove networks
+    /// Remove one or more networks
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
-    /// Remove networks that no container and no service is on
+    /// Remove all networks not used by a container or service
     Prune(remove::PruneArgs),
-    /// Add a container to a network, at once if it runs
+    /// Connect a container to a network
     Connect(member::ConnectArgs),
-    /// Take a container off a network, at once if it runs
+    /// Disconnect a container from a network
     Disconnect(member::DisconnectArgs),
-    /// Find out which stretch of the way between containers is broken, and what to do
+    /// Diagnose connectivity between containers and suggest fixes
     Doctor(doctor::Args),
 }
 
-/// Carries a verb out.
+/// Runs an `orca network` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Ls(args) => list::list(host, args).await,
@@ -61,18 +61,20 @@ pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     }
 }
 
-/// Whether a network has a subnet of a family; host and none, which have none, count as IPv4, as in Docker.
+/// Returns whether the network has an IPv6 subnet (if `v6`) or an IPv4 subnet. As in Docker, `host` and `none` count as
+/// IPv4 although they have no subnets.
 fn has_family(network: &LocalNetwork, v6: bool) -> bool {
     let has = |v6: bool| network.pools.iter().any(|pool| pool.subnet.contains(':') == v6);
     if v6 { has(true) } else { has(false) || !has(true) }
 }
 
-/// Where a network is the same: on its node, or in the whole cluster.
+/// Returns the scope of the network: `swarm` for overlay networks, otherwise `local`.
 fn scope(network: &Network) -> &'static str {
     if network.driver == cluster::OVERLAY { "swarm" } else { "local" }
 }
 
-/// All networks by name: those of the node, and on a manager also those that the node itself has nothing to do with.
+/// Returns all networks, sorted by name. On a manager, this includes cluster networks that are not present on this
+/// node.
 async fn all(client: &mut Client) -> Result<Vec<Network>> {
     let mut networks = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let known = cluster::known(client).await;
@@ -84,7 +86,7 @@ async fn all(client: &mut Client) -> Result<Vec<Network>> {
     Ok(networks)
 }
 
-/// The network of a name, an id or the beginning of an id: as this node has it, else as managers know it.
+/// Finds a network by name, ID or ID prefix. Looks on this node first, then among the cluster's networks.
 async fn find_one(client: &mut Client, text: &str) -> Result<Network> {
     let found = client.networks.inspect_network(InspectRequest { network: text.to_owned() }).await;
     let missing = match found.map(Response::into_inner) {
@@ -113,7 +115,7 @@ fn id(network: &Network) -> &str {
     network.network.as_ref().map_or("", |network| &network.id)
 }
 
-/// Adds what only managers know of their networks.
+/// Fills in the fields of a cluster network that only managers store: creation time, labels and stack.
 fn complete(network: &mut Network, known: &[Network]) {
     let Some(more) = known.iter().find(|other| id(other) == id(network)) else { return };
     if let (Some(plain), Some(more)) = (&mut network.network, &more.network) {
@@ -122,7 +124,7 @@ fn complete(network: &mut Network, known: &[Network]) {
     network.stack.clone_from(&more.stack);
 }
 
-/// Refuses a flag that changes nothing here.
+/// Builds the error for an invalid flag value.
 fn refuse(flag: &'static str, value: &str, reason: &str) -> Error {
     Error::Flag { flag, value: value.into(), reason: reason.into() }
 }

@@ -16,10 +16,10 @@ use crate::{clock, docker_config, terminal};
 /// Arguments of `orca network rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// A network that is not there is no failure
+    /// Do not error if the network does not exist
     #[arg(short, long)]
     force: bool,
-    /// Networks
+    /// Networks to remove
     #[arg(required = true)]
     networks: Vec<String>,
 }
@@ -27,15 +27,15 @@ pub struct RemoveArgs {
 /// Arguments of `orca network prune`.
 #[derive(Debug, clap::Args)]
 pub struct PruneArgs {
-    /// Only some: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
+    /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
 
-/// Removes networks that no running container is on, and prints their names.
+/// Removes networks and prints their names. A network that a running container uses cannot be removed.
 pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
@@ -52,11 +52,11 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// Removes a network of the node's, or of the cluster. Whether it was there.
+/// Removes a local or cluster network. Returns whether it existed.
 async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<bool> {
     let found = super::find_one(client, network).await.ok().filter(|network| network.stack.is_some());
     let Some(LocalNetwork { id, .. }) = found.and_then(|network| network.network) else {
-        // Of what there is not the node tells.
+        // Not a cluster network. The node removes it, or reports that it does not exist.
         let request = RemoveRequest { network: network.to_owned(), force };
         return Ok(!client.networks.remove_network(request).await?.into_inner().name.is_empty());
     };
@@ -64,7 +64,7 @@ async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<b
     Ok(true)
 }
 
-/// Removes unused networks, after asking.
+/// Removes unused networks after prompting for confirmation.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let request = prune_request(&filters)?;
@@ -76,7 +76,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     prune_now(&mut client, request).await
 }
 
-/// Removes networks and lists their names.
+/// Removes unused local and cluster networks without prompting, and prints their names.
 pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()> {
     let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
     let known = cluster::known(client).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
@@ -84,7 +84,7 @@ pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()>
     for LocalNetwork { id, name, .. } in known.filter_map(|network| network.network).filter(is_meant) {
         match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
             Ok(_) => names.push(name),
-            // Somebody is on it, or has been faster.
+            // The network is in use, or another client has already removed it.
             Err(status) if [Code::FailedPrecondition, Code::NotFound].contains(&status.code()) => {}
             Err(status) => return Err(status.into()),
         }
@@ -93,7 +93,7 @@ pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()>
     format::write(&format::deleted("Networks", &names))
 }
 
-/// Which networks may go.
+/// Builds a prune request from the `--filter` flags.
 pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
     let mut request = PruneRequest::default();
     for text in filters {

@@ -10,10 +10,10 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// Nodes by name.
+/// Arguments of `orca node promote` and `orca node demote`.
 #[derive(Debug, clap::Args)]
 pub struct Names {
-    /// Nodes: ids, host names, or self
+    /// Node IDs, hostnames, or self
     #[arg(required = true)]
     nodes: Vec<String>,
 }
@@ -21,10 +21,10 @@ pub struct Names {
 /// Arguments of `orca node rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// Even if it is up; it is shut out then
+    /// Force remove a node that is still up; it loses access to the swarm
     #[arg(short, long)]
     force: bool,
-    /// Nodes: ids or host names
+    /// Node IDs or hostnames
     #[arg(required = true)]
     nodes: Vec<String>,
 }
@@ -32,30 +32,31 @@ pub struct RemoveArgs {
 /// Arguments of `orca node update`.
 #[derive(Debug, clap::Args)]
 pub struct UpdateArgs {
-    /// active: takes tasks; pause: keeps those that it has; drain: gives them to others
+    /// Availability of the node: active (accept new tasks), pause (keep existing tasks only), drain (move tasks to
+    /// other nodes)
     #[arg(long, value_name = "WORD")]
     availability: Option<Availability>,
-    /// Add or change a label
+    /// Add or update a node label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
-    /// Remove a label
+    /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// worker or manager
+    /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE")]
     role: Option<NodeRole>,
-    /// The node: its id, host name, or self
+    /// Node ID, hostname, or self
     node: String,
 }
 
-/// How often a change is made again that somebody else's came before.
+/// Maximum number of retries when an update conflicts with a concurrent one.
 const TRIES: u32 = 5;
-/// How long the other managers are given to do without one that was demoted.
+/// How long to wait for a demoted manager to be removed from the Raft group.
 const LET_GO: Duration = Duration::from_secs(30);
-/// How often it is looked whether they do.
+/// Interval between checks while waiting for a demotion.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Changes a node; a change of somebody else's in between is no failure.
+/// Applies `edit` to a node's spec, and retries on a version conflict. Returns `false` if `edit` made no change.
 async fn change(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
     let mut tries = 0;
     loop {
@@ -71,10 +72,10 @@ async fn change(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<
     }
 }
 
-/// Waits until the other managers do without one that was demoted: before that it cannot be removed.
+/// Waits until a demoted manager has left the Raft group. The node cannot be removed before that.
 async fn let_go(client: &mut Client, name: &str) {
     let gone = async {
-        // Who has demoted its own node is told nothing of the cluster any more.
+        // An error also ends the wait, because a node that has demoted itself can no longer query the cluster.
         while let Ok(nodes) = Nodes::ask(client).await
             && nodes.find(name).is_ok_and(|node| node.manager.is_some())
         {
@@ -86,7 +87,7 @@ async fn let_go(client: &mut Client, name: &str) {
     }
 }
 
-/// Promotes or demotes.
+/// Promotes or demotes nodes to `role`.
 pub async fn set_role(host: &Host, args: Names, role: NodeRole) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failed = Vec::new();
@@ -108,7 +109,7 @@ pub async fn set_role(host: &Host, args: Names, role: NodeRole) -> Result<()> {
     several(failed)
 }
 
-/// Changes availability, labels and role.
+/// Updates the availability, labels and role of a node.
 pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     let mut added = Vec::new();
     for label in &args.label_add {
@@ -143,7 +144,7 @@ pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     format::write(&format!("{}\n", args.node))
 }
 
-/// Removes nodes.
+/// Removes nodes from the cluster.
 pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let nodes = Nodes::ask(&mut client).await?;

@@ -15,18 +15,18 @@ use crate::service::inspect::{generic, present};
 /// Arguments of `orca node inspect`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// json, or a Go template
+    /// Format output using 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// For people
+    /// Print the information in a human friendly format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
-    /// Nodes: ids, host names, or self
+    /// Node IDs, hostnames, or self
     #[arg(required = true)]
     nodes: Vec<String>,
 }
 
-/// Shows all about nodes.
+/// Prints detailed information on nodes.
 pub async fn inspect(host: &Host, args: Args) -> Result<()> {
     format::check(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
@@ -49,14 +49,15 @@ pub async fn inspect(host: &Host, args: Args) -> Result<()> {
     several(failed)
 }
 
-/// Docker's object for the node of a name, as this format is to see it.
+/// Looks up a node and returns its `inspect` object, prepared for the given `--format`.
 pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Result<Json> {
     let nodes = Nodes::ask(client).await?;
     let node = nodes.find(name)?;
     Ok(shown(&nodes, node, format))
 }
 
-/// Templates see Docker's type, in which a worker has an empty status of a manager; its JSON leaves that out.
+/// Returns the `inspect` object of a node for the given `--format`. As in Docker, templates see a null `ManagerStatus`
+/// for a worker, while the JSON output omits the field.
 fn shown(nodes: &Nodes, node: &Node, format: Option<&str>) -> Json {
     let mut object = describe(nodes, node);
     if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {
@@ -65,7 +66,7 @@ fn shown(nodes: &Nodes, node: &Node, format: Option<&str>) -> Json {
     object
 }
 
-/// Docker's object.
+/// Returns the `inspect` object of a node in Docker's format.
 fn describe(nodes: &Nodes, node: &Node) -> Json {
     let description = &node.description;
     let mut object = json!({

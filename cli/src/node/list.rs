@@ -14,13 +14,13 @@ use template::Value;
 /// Arguments of `orca node ls`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only some: id=, label=, membership=accepted, name=, node.label=, role=worker|manager
+    /// Filter output: id=, label=, membership=accepted, name=, node.label=, role=worker|manager
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only ids
+    /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }
@@ -31,7 +31,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("ID", "ID"), ("ManagerStatus", "MANAGER STATUS"), ("EngineVersion", "ENGINE VERSION"), ("Self", "")],
 };
 
-/// Lists nodes by host name.
+/// Lists nodes, sorted by hostname.
 pub async fn list(host: &Host, args: Args) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["id", "label", "membership", "name", "node.label", "role"])?;
     filters.only("role", &["worker", "manager"])?;

@@ -16,28 +16,28 @@ use model::{Node, NodeRole};
 use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 
-/// What to do with nodes.
+/// Subcommands of `orca node`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Make managers workers
+    /// Demote one or more nodes from manager in the swarm
     Demote(change::Names),
-    /// Show all about nodes
+    /// Display detailed information on one or more nodes
     Inspect(inspect::Args),
-    /// List nodes
+    /// List nodes in the swarm
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Make workers managers
+    /// Promote one or more nodes to manager in the swarm
     Promote(change::Names),
-    /// List tasks on nodes
+    /// List tasks running on one or more nodes, defaults to current node
     Ps(tasks::Args),
-    /// Remove nodes from the cluster
+    /// Remove one or more nodes from the swarm
     #[command(alias = "remove")]
     Rm(change::RemoveArgs),
-    /// Change a node
+    /// Update a node
     Update(change::UpdateArgs),
 }
 
-/// Carries a verb out.
+/// Runs an `orca node` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Demote(args) => change::set_role(host, args, NodeRole::Worker).await,
@@ -50,24 +50,28 @@ pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     }
 }
 
-/// The nodes of the cluster, and what else its leader says.
+/// The nodes of the cluster and their status, as reported by the leader.
 struct Nodes {
     nodes: Vec<Node>,
     leader: String,
     unreachable: Vec<String>,
-    /// The node that was asked.
+    /// The ID of the node that the CLI is connected to.
     own: String,
-    /// Why tasks of nodes that are down do not move yet; empty: none wait.
+    /// The reason why tasks on down nodes have not been rescheduled yet. Empty if no tasks are waiting.
     waiting: String,
 }
 
-/// The node of this name: its id, the beginning of one, its host name, or `self`, which is `own`.
+/// Finds a node by ID, ID prefix or hostname. The name `self` refers to the node with the ID `own`.
+///
+/// # Errors
+/// Fails if no node or more than one node matches.
 pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     let id = |node: &&Node| node.id.to_string() == if name == "self" { own } else { name };
     if let Some(node) = nodes.iter().find(id) {
         return Ok(node);
     }
-    // A worker chooses its hostname, so that must not win over another node's id prefix. Shorter names match ids by chance.
+    // A worker chooses its own hostname, so a hostname must not take precedence over another node's ID prefix. Names
+    // under three characters are exempt, because they match IDs by chance.
     let is_prefix = |node: &Node| name.len() >= 3 && node.id.to_string().starts_with(name);
     let named: Vec<&Node> = nodes.iter().filter(|node| node.description.hostname == name || is_prefix(node)).collect();
     let begun = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();
@@ -82,7 +86,7 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     }
 }
 
-/// Another node that says that others reach it where this one does, and where that is.
+/// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.
 pub fn twin<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)> {
     let end = |node: &Node| node.description.mesh.filter(|_| !node.key.is_empty()).map(|end| end.endpoint());
     let own = end(node)?;
@@ -90,11 +94,11 @@ pub fn twin<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)
     Some((other, own))
 }
 
-/// What to do about the two.
+/// The hint shown when two nodes advertise the same address.
 pub const TWINS: &str = "remove the one that is gone, if one is (`orca node rm`); else give each machine an address of its own, or \
                          say which it is with `--data-path-addr` when it joins";
 
-/// The node of this name, and the connection by which it answers.
+/// Finds a node by name and returns it with a client whose requests are routed to that node.
 pub async fn reach(client: &mut Client, name: &str) -> Result<(Client, Node)> {
     let nodes = Nodes::ask(client).await?;
     let node = nodes.find(name)?.clone();
@@ -116,12 +120,12 @@ impl Nodes {
         Ok(Self { nodes: nodes?, leader, unreachable, own, waiting })
     }
 
-    /// The node of this name: its id, the beginning of one, its host name, or `self`.
+    /// Finds a node by ID, ID prefix, hostname or `self`.
     fn find(&self, name: &str) -> Result<&Node> {
         find(&self.nodes, &self.own, name)
     }
 
-    /// Docker's word for a manager's state; empty for a worker.
+    /// Returns the value of Docker's MANAGER STATUS column, which is empty for a worker.
     fn manager_status(&self, node: &Node) -> &'static str {
         let id = node.id.to_string();
         match (&node.manager, self.unreachable.contains(&id)) {
@@ -133,7 +137,7 @@ impl Nodes {
     }
 }
 
-/// `ready` with a capital letter.
+/// Converts the first letter to upper case: `ready` becomes `Ready`.
 fn capital(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + letters.as_str())
@@ -147,7 +151,7 @@ fn state(node: &Node) -> &'static str {
     }
 }
 
-/// Says the first error after all names were tried.
+/// Combines the collected error messages into one error. Returns `Ok` if there are none.
 fn several(failed: Vec<String>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { Err(Error::Several(failed.join("\n"))) }
 }

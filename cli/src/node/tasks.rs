@@ -20,22 +20,22 @@ use template::Value;
 /// Arguments of `orca node ps`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only some: desired-state=running|shutdown|accepted, id=, name=
+    /// Filter output: desired-state=running|shutdown|accepted, id=, name=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not show ids as names
+    /// Do not map IDs to names
     #[arg(long)]
     no_resolve: bool,
-    /// Whole ids and errors
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Only ids
+    /// Only display task IDs
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Nodes: ids, host names; none means self
+    /// Node IDs or hostnames (default: the current node)
     nodes: Vec<String>,
 }
 
@@ -45,7 +45,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
 };
 
-/// Lists the tasks on nodes.
+/// Lists the tasks on the given nodes.
 pub async fn list(host: &Host, args: Args) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["desired-state", "id", "name"])?;
     filters.only("desired-state", &["running", "shutdown", "accepted"])?;
@@ -91,7 +91,7 @@ fn desired(task: &Task) -> &'static str {
     }
 }
 
-/// Docker's keys for one task.
+/// Returns the table row of a task, with Docker's field names.
 pub fn row(task: &Task, node: &str, whole: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if whole { usize::MAX } else { 12 };

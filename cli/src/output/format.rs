@@ -1,4 +1,4 @@
-//! `--format` of listings: a table, JSON lines, or a Go template for each row.
+//! Implements `--format` for list commands: a table, JSON lines, or a Go template per row.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,21 @@ use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
 use template::{Functions, Missing, Template, Value};
 
-/// How a listing is printed.
+/// The output format of a list command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Columns for people.
+    /// A table with the default columns.
     #[default]
     Table,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Columns as this template has them.
+    /// A table whose columns are defined by this template.
     Columns(String),
-    /// This template for each row.
+    /// A template that is executed for each row.
     Template(String),
 }
 
-/// Reads the value of `--format`. Whether a template is sound shows when it is used, as in Docker.
+/// Parses the value of `--format`. As in Docker, a template is not validated until it is used.
 pub fn parse(value: &str) -> Result<Format, String> {
     let value = value.trim_matches(' ');
     match value {
@@ -39,42 +39,42 @@ pub fn parse(value: &str) -> Result<Format, String> {
     }
 }
 
-/// The format that Docker's `config.json` sets for a listing.
+/// Parses a default list format from Docker's `config.json`.
 pub fn configured(value: Option<String>) -> Result<Format> {
     let value = value.unwrap_or_default();
     parse(&value).map_err(|reason| Error::Flag { flag: "a format of Docker's config.json", value, reason })
 }
 
 impl Format {
-    /// Whether a template names the field.
+    /// Returns whether the format is a template that contains `field`.
     pub fn mentions(&self, field: &str) -> bool {
         matches!(self, Self::Columns(text) | Self::Template(text) if text.contains(field))
     }
 }
 
-/// Shells pass `\t` and `\n` on as they are.
+/// Expands the escapes `\t` and `\n`, which shells pass through literally.
 fn unescape(text: &str) -> String {
     text.replace(r"\t", "\t").replace(r"\n", "\n")
 }
 
-/// What Docker's listing of one kind of object looks like.
+/// The layout of Docker's table for one object type.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Listing<'a> {
-    /// Go's name of a row, in errors.
+    /// The Go type name of a row, used in template errors.
     pub kind: &'static str,
-    /// The columns of the table, as a template.
+    /// The default columns, as a template.
     pub columns: &'a str,
-    /// The header of each field.
+    /// Pairs of field name and column header.
     pub headers: &'static [(&'static str, &'static str)],
 }
 
 impl Listing<'_> {
-    /// Prints the rows.
+    /// Prints the rows to standard output.
     pub fn print(&self, format: &Format, rows: &[Value]) -> Result<()> {
         write_safe(&self.render(format, rows)?)
     }
 
-    /// The rows as text.
+    /// Renders the rows in the given format.
     pub fn render(&self, format: &Format, rows: &[Value]) -> Result<SafeText> {
         let columns = match format {
             Format::Json => return Ok(SafeText::new(&lines(rows.iter().map(|row| row.to_json().to_string())))),
@@ -99,7 +99,8 @@ impl Listing<'_> {
     }
 }
 
-/// Executes the user's template. Control characters that the template writes are kept, and those of the data are escaped.
+/// Executes the user's template. Control characters in the template are preserved, and control characters in the data
+/// are escaped.
 fn execute(template: &Template, data: &Value, missing: Missing) -> Result<String> {
     let escape = |text: &str| SafeText::new(text).to_string();
     let run = |data: &Value| template.execute(data, missing, Functions::Values).map_err(Error::template);
@@ -107,8 +108,8 @@ fn execute(template: &Template, data: &Value, missing: Missing) -> Result<String
     if is_plain(&text) {
         return Ok(text);
     }
-    // With escaped data, any control character in the output is the template's. If there is none, escaping the first
-    // output is better, because functions such as `json` have seen the real values.
+    // With escaped data, any control character in the output comes from the template. If there is none, escaping the
+    // first output is better, because functions such as `json` ran on the real values.
     let styled = run(&map_text(data, escape))?;
     Ok(if is_plain(&styled) { escape(&text) } else { styled })
 }
@@ -133,8 +134,8 @@ fn map_text(value: &Value, change: fn(&str) -> String) -> Value {
     }
 }
 
-/// What some of Compose's listings print: ids alone, one JSON array, a table, or a template for each row, whose headers are the names of
-/// the fields.
+/// Prints a Compose-style list: only `ids` if given, otherwise a table, a single JSON array, or a template per row.
+/// Template tables use the field names as headers.
 pub fn print(format: &Format, ids: Option<Vec<String>>, rows: Vec<Json>, table: impl FnOnce() -> Table) -> Result<()> {
     let text = match (ids, format) {
         (Some(ids), _) => lines(ids),
@@ -148,7 +149,7 @@ pub fn print(format: &Format, ids: Option<Vec<String>>, rows: Vec<Json>, table: 
     write(&text)
 }
 
-/// Prints a JSON value with Docker's four spaces of indent.
+/// Prints a JSON value indented by four spaces, as Docker does.
 pub fn print_json(value: &Json) -> Result<()> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
@@ -159,12 +160,13 @@ pub fn print_json(value: &Json) -> Result<()> {
     write(&String::from_utf8_lossy(&bytes))
 }
 
-/// Whether the template of `inspect` can be read, before anything is asked for.
+/// Validates an `inspect` template, so that a command can fail before it sends any request.
 pub fn check(format: Option<&str>) -> Result<()> {
     Template::parse(format.unwrap_or_default()).map(drop).map_err(Error::inspect_template)
 }
 
-/// Prints objects as `inspect` does: an array, or a template for each. Whatever Docker's code for a bad template is, it is this one's.
+/// Prints objects as `inspect` does: as a JSON array, or with a template per object. An invalid template gives the same
+/// exit code as in Docker.
 pub fn print_inspected(format: Option<&str>, found: &[Json]) -> Result<()> {
     match format.map(|format| format.trim_matches(' ')) {
         None | Some("") => print_json(&Json::Array(found.to_vec())),
@@ -181,7 +183,8 @@ pub fn print_inspected(format: Option<&str>, found: &[Json]) -> Result<()> {
     }
 }
 
-/// Prints one thing, such as the version: as a template says, or with the text for people.
+/// Prints a single object, such as the version. Uses `format` if given, and otherwise the human-readable text from the
+/// closure.
 pub fn print_one(
     format: Option<&str>,
     kind: &'static str,
@@ -198,7 +201,7 @@ pub fn print_one(
     }
 }
 
-/// Writes to standard output, with control characters escaped; a reader that has gone away (`orca ps | head -1`) is no failure.
+/// Writes text to standard output with control characters escaped. A broken pipe (`orca ps | head -1`) is not an error.
 pub fn write(text: &str) -> Result<()> {
     write_safe(&SafeText::new(text))
 }
@@ -213,7 +216,8 @@ pub fn write_safe(text: &SafeText) -> Result<()> {
     }
 }
 
-/// What Docker's listings sort names by: numbers in them count as such, so that `net2` comes before `net10`.
+/// Returns a key for natural sort order, as used by Docker's lists. Digits compare numerically, so `net2` sorts before
+/// `net10`.
 pub fn natural(name: &str) -> Vec<(u8, usize, &[u8])> {
     let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
     runs.map(|run| match run {
@@ -230,12 +234,12 @@ fn lines(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().map(|item| item + "\n").collect()
 }
 
-/// What a prune has removed, as Docker lists it; nothing for nothing.
+/// Formats the names of pruned objects as Docker does. Returns an empty string if there are none.
 pub fn deleted(kind: &str, names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!("Deleted {kind}:\n{}\n\n", names.join("\n")) }
 }
 
-/// Labels as listings show them: `KEY=VALUE,…`.
+/// Formats labels for a table: `KEY=VALUE,…`, sorted by key.
 pub fn labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let sorted: BTreeMap<&String, &String> = labels.into_iter().collect();
     sorted.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")

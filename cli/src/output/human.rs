@@ -1,4 +1,4 @@
-//! Durations, sizes and states in the words of Docker's tables.
+//! Formats durations, sizes and container states as Docker's tables do.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use api::types::network_mode::Mode;
 use api::types::{ContainerPhase, ContainerStatus, Health, PortSpec, Protocol};
 use model::Timestamp;
 
-/// A duration in words (`About a minute`, `3 hours`), as Docker's go-units has it.
+/// Formats a duration like Docker's go-units, such as `About a minute` or `3 hours`.
 pub fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
@@ -26,7 +26,7 @@ pub fn duration(duration: Duration) -> String {
     }
 }
 
-/// `3 hours ago`.
+/// Formats the time elapsed since `at`, such as `3 hours ago`.
 pub fn ago(at: Timestamp, now: Timestamp) -> String {
     format!("{} ago", duration(now.since(at)))
 }
@@ -34,29 +34,29 @@ pub fn ago(at: Timestamp, now: Timestamp) -> String {
 const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 const BINARY: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
-/// A size with three significant digits in powers of 1,000, as Docker's tables have it.
+/// Formats a size with three significant digits and decimal units, as Docker's tables do.
 pub fn size(bytes: u64) -> String {
     scaled(bytes, (1000.0, 999.5), DECIMAL, 3)
 }
 
-/// The same with four, as Docker tells sums.
+/// Formats a size with four significant digits and decimal units, as Docker does for totals.
 pub fn sum(bytes: u64) -> String {
     scaled(bytes, (1000.0, 999.95), DECIMAL, 4)
 }
 
-/// A size with four significant digits in powers of 1,024, as `docker stats` has it.
+/// Formats a size with four significant digits and binary units, as `docker stats` does.
 pub fn binary_size(bytes: u64) -> String {
     scaled(bytes, (1024.0, 1024.0), BINARY, 4)
 }
 
-/// In the unit in which it is less than `end`; each is `step` times the one before.
+/// Formats a size in the smallest unit in which its value is below `end`. Each unit is `step` times the previous one.
 fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) -> String {
     let (mut value, mut unit) = (bytes as f64, 0);
     while value >= end && unit + 1 < units.len() {
         value /= step;
         unit += 1;
     }
-    // In scientific notation the exponent is that of the rounded value.
+    // Scientific notation gives the exponent of the value after rounding.
     let scientific = format!("{value:.*e}", digits - 1);
     let exponent = scientific.rsplit('e').next().and_then(|text| text.parse().ok()).unwrap_or(0);
     let text = format!("{value:.*}", (digits - 1).saturating_sub(exponent));
@@ -64,7 +64,7 @@ fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) 
     format!("{text}{}", units[unit])
 }
 
-/// The STATUS column: `Up 5 minutes (healthy)`, `Exited (0) 2 hours ago`.
+/// Formats the STATUS column, such as `Up 5 minutes (healthy)` or `Exited (0) 2 hours ago`.
 pub fn status(status: &ContainerStatus, now: Timestamp) -> String {
     let up = || format!("Up {}", duration(now.since(Timestamp(status.started_at))));
     let code = status.exit_code.unwrap_or(0);
@@ -86,7 +86,7 @@ pub fn status(status: &ContainerStatus, now: Timestamp) -> String {
     }
 }
 
-/// A container's state in Docker's one word.
+/// Returns Docker's name for the state of a container, such as `running`.
 pub fn state(status: &ContainerStatus) -> &'static str {
     match status.phase() {
         ContainerPhase::Created => "created",
@@ -99,7 +99,7 @@ pub fn state(status: &ContainerStatus) -> &'static str {
     }
 }
 
-/// Health in Docker's one word; empty without a check.
+/// Returns Docker's name for the health status, or an empty string if there is no health check.
 pub fn health(status: &ContainerStatus) -> &'static str {
     match status.health() {
         Health::None => "",
@@ -109,13 +109,14 @@ pub fn health(status: &ContainerStatus) -> &'static str {
     }
 }
 
-/// Whether the container counts as up, between two runs of its restart policy too.
+/// Returns whether the container is running, paused or waiting to be restarted.
 pub fn is_up(container: &Container) -> bool {
     let phase = container.status.as_ref().map(ContainerStatus::phase);
     matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
 }
 
-/// `host` or `none`, which count as networks too, though a container has no address there.
+/// Returns `host` or `none` if the container uses that network mode. Both are listed as networks, although the
+/// container has no address on them.
 pub fn bare_network(container: &Container) -> Option<&'static str> {
     match container.network.as_ref()?.mode.as_ref()? {
         Mode::Host(_) => Some("host"),
@@ -124,7 +125,7 @@ pub fn bare_network(container: &Container) -> Option<&'static str> {
     }
 }
 
-/// `tcp`, `udp` or `sctp`.
+/// Returns the protocol name of a port: `tcp`, `udp` or `sctp`.
 pub fn protocol(port: &PortSpec) -> &'static str {
     match port.protocol() {
         Protocol::Tcp => "tcp",
@@ -133,8 +134,10 @@ pub fn protocol(port: &PortSpec) -> &'static str {
     }
 }
 
-/// The addresses of the host that a port is published on, as Docker lists them: all of both families where none is named,
-/// as far as something answers there. On IPv6, TCP reaches every container, the rest those that have IPv6.
+/// Returns the host addresses that a port is published on, as Docker lists them.
+///
+/// Without an explicit host IP, these are the wildcard addresses of the families on which the port is reachable. Over
+/// IPv6, TCP reaches every container, while other protocols only reach containers that have an IPv6 address.
 pub fn host_addresses(container: &Container, port: &PortSpec) -> Vec<String> {
     if let Some(ip) = &port.host_ip {
         return vec![ip.clone()];
@@ -148,17 +151,17 @@ pub fn host_addresses(container: &Container, port: &PortSpec) -> Vec<String> {
     four.into_iter().chain(six).collect()
 }
 
-/// An address before a port: IPv6 in brackets.
+/// Wraps an IPv6 address in brackets so that a port can follow it. Returns an IPv4 address unchanged.
 pub fn bracketed(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
-/// The ports that a container says it has, as `80/tcp`, published or not.
+/// Returns the ports that a container exposes, such as `80/tcp`, whether or not they are published.
 pub fn exposed(container: &Container) -> Vec<String> {
     container.spec.as_ref().map(|spec| spec.exposed.clone()).unwrap_or_default()
 }
 
-/// The COMMAND column: quoted, at most 20 characters unless `whole`.
+/// Formats the COMMAND column: quoted, and truncated to 20 characters unless `no_trunc` is set.
 pub fn command(args: &[String], whole: bool) -> String {
     let text = args.join(" ");
     if whole || text.chars().count() <= 20 {

@@ -1,5 +1,5 @@
-//! How a command of `compose` shows what it does: colours, lines that are redrawn, and how much it does at once. It is chosen
-//! once, when the command begins.
+//! Output options of `compose` commands: colours, progress style and pull concurrency. They are set once, when the
+//! command starts.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -9,26 +9,26 @@ use clap::{Args, ValueEnum};
 use crate::error::{Error, Result};
 use crate::terminal;
 
-/// How many images are pulled at once unless the user says otherwise.
+/// Default number of images to pull concurrently.
 const AT_ONCE: usize = 4;
 
 static CHOSEN: OnceLock<Manner> = OnceLock::new();
 
-/// The flags that choose.
+/// Flags that control the output of `compose` commands.
 #[derive(Debug, Clone, Default, Args)]
 pub struct MannerArgs {
-    /// Colours and redrawn lines: never, always or auto
+    /// Control when to print ANSI control characters: never, always or auto
     #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true)]
     ansi: Option<Ansi>,
-    /// How progress is shown: auto, tty, plain, json or quiet
+    /// Set type of progress output: auto, tty, plain, json or quiet
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true, global = true)]
     progress: Option<Kind>,
-    /// How many images are pulled at once; -1: all
+    /// Maximum number of images to pull in parallel, -1 for unlimited
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     parallel: Option<i64>,
 }
 
-/// Whether to use control characters.
+/// When to print ANSI control characters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum Ansi {
     #[default]
@@ -37,32 +37,32 @@ enum Ansi {
     Always,
 }
 
-/// What progress is asked to look like.
+/// The progress output requested with `--progress`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
     #[default]
     Auto,
-    /// Lines that are redrawn.
+    /// Redraw progress lines in place
     Tty,
-    /// A line a change.
+    /// Print one line per change
     Plain,
-    /// An object a change.
+    /// Print one JSON object per change
     Json,
-    /// Nothing.
+    /// Print no progress
     #[value(alias = "none")]
     Quiet,
 }
 
-/// What progress looks like.
+/// The effective progress style, after `auto` has been resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    /// Lines that are redrawn.
+    /// Progress lines are redrawn in place.
     Redrawn,
-    /// A line a change.
+    /// One line per change.
     Plain,
-    /// An object a change.
+    /// One JSON object per change.
     Json,
-    /// Nothing.
+    /// No progress output.
     Quiet,
 }
 
@@ -73,22 +73,22 @@ struct Manner {
     parallel: Option<i64>,
 }
 
-/// Makes this command's progress look so; the rest of its manner is the usual one.
+/// Sets the progress mode of this command. The other output options keep their defaults.
 pub fn choose(kind: Kind) {
-    // A second choice is the first one again.
+    // Only the first call takes effect.
     let _ = CHOSEN.set(Manner { kind, ..Manner::default() });
 }
 
 impl MannerArgs {
-    /// Makes this command's manner what the flags, else the environment (`COMPOSE_ANSI`, `COMPOSE_PROGRESS`,
-    /// `COMPOSE_PARALLEL_LIMIT`) say. `files`: what env files add to the environment.
+    /// Sets the output options of this command from the flags, falling back to `COMPOSE_ANSI`, `COMPOSE_PROGRESS` and
+    /// `COMPOSE_PARALLEL_LIMIT`. `files` holds the variables from env files.
     ///
     /// # Errors
-    /// [`Error::Flag`] for values that there are not, or that contradict one another.
+    /// Returns [`Error::Flag`] if a value is invalid or if the values conflict.
     pub fn choose(&self, files: &BTreeMap<String, String>) -> Result<()> {
         let variable = |name: &str| std::env::var(name).ok().or_else(|| files.get(name).cloned());
         let manner = self.over(|name| variable(name).filter(|value| !value.is_empty()))?;
-        // A second choice is the first one again.
+        // Only the first call takes effect.
         let _ = CHOSEN.set(manner);
         Ok(())
     }
@@ -136,7 +136,8 @@ fn manner() -> Manner {
     CHOSEN.get().copied().unwrap_or_default()
 }
 
-/// Whether output that goes to a terminal, or elsewhere, is coloured: never with NO_COLOR (no-color.org).
+/// Returns whether to colour output, given whether it goes to a terminal. `NO_COLOR` always disables colour
+/// (no-color.org).
 pub fn is_coloured(to_terminal: bool) -> bool {
     let allowed = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     allowed
@@ -147,7 +148,7 @@ pub fn is_coloured(to_terminal: bool) -> bool {
         }
 }
 
-/// How progress on standard error is shown.
+/// Returns the style of the progress output on standard error.
 pub fn style() -> Style {
     style_of(manner(), terminal::stderr_is_terminal())
 }
@@ -162,7 +163,7 @@ fn style_of(manner: Manner, to_terminal: bool) -> Style {
     }
 }
 
-/// Says what went wrong, and with which code the command ends.
+/// Prints an error to standard error. In JSON mode, the object also includes the exit code.
 pub fn complain(error: &Error, code: u8) {
     match manner().kind {
         Kind::Json => eprintln!("{}", complaint(error, code)),
@@ -170,12 +171,12 @@ pub fn complain(error: &Error, code: u8) {
     }
 }
 
-/// Says what nobody may overlook, and what keeps nothing from going on.
+/// Prints a warning to standard error, regardless of the progress mode.
 pub fn warn(words: &str) {
     eprintln!("{}", warning(manner().kind, words));
 }
 
-/// Of JSON every line is an object; this one is as Docker Compose's.
+/// Formats a warning. In JSON mode every line must be an object, so this uses Docker Compose's log format.
 fn warning(kind: Kind, words: &str) -> String {
     match kind {
         Kind::Json => serde_json::json!({ "level": "warning", "msg": words }).to_string(),
@@ -183,7 +184,8 @@ fn warning(kind: Kind, words: &str) -> String {
     }
 }
 
-/// For programs. A wait that has ended says how: the code may be that of a job's container.
+/// Returns the JSON form of an error. A failed wait includes its outcome, because the exit code alone is ambiguous: it
+/// may come from a job's container.
 fn complaint(error: &Error, code: u8) -> serde_json::Value {
     let mut object = serde_json::json!({ "error": true, "message": error.to_string(), "code": code });
     if let Error::Unfinished { outcome, .. } = error {
@@ -192,7 +194,7 @@ fn complaint(error: &Error, code: u8) -> serde_json::Value {
     object
 }
 
-/// How many images are pulled at once.
+/// Returns the maximum number of images to pull concurrently.
 pub fn at_once() -> usize {
     match manner().parallel {
         None => AT_ONCE,

@@ -1,4 +1,4 @@
-//! What people see: tables, JSON, durations, sizes, progress.
+//! User-facing output: tables, JSON, durations, sizes and progress.
 
 pub mod format;
 pub mod human;

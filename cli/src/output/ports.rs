@@ -1,11 +1,12 @@
-//! The PORTS column.
+//! Formats the PORTS column.
 
 use api::node::Container;
 use api::types::PortSpec;
 
 use super::human::{bracketed, exposed, host_addresses, is_up, protocol};
 
-/// Ports in a row that are the same in the container and on the node; without an address they are not published.
+/// A range of consecutive ports that have the same numbers in the container and on the host. An empty address means
+/// that they are not published.
 struct Range {
     first: u32,
     last: u32,
@@ -24,8 +25,11 @@ impl std::fmt::Display for Range {
     }
 }
 
-/// `0.0.0.0:8080->80/tcp, [::]:8080->80/tcp`; empty unless the container runs. In Docker's order: ranges first, each when it ends, then
-/// ports that have another number on the node.
+/// Formats the PORTS column, such as `0.0.0.0:8080->80/tcp, [::]:8080->80/tcp`. Returns an empty string unless the
+/// container is up.
+///
+/// The order is Docker's: first the ranges, in the order in which they end, then the ports that are published under a
+/// different number.
 pub fn ports(container: &Container) -> String {
     if !is_up(container) {
         return String::new();
@@ -48,7 +52,7 @@ pub fn ports(container: &Container) -> String {
     ranges.chain(others).collect::<Vec<_>>().join(", ")
 }
 
-/// By port of the container, address of the node (empty: none), port there, protocol.
+/// Returns sorted tuples of container port, host address (empty if not published), host port and protocol.
 fn sorted(container: &Container) -> Vec<(u32, String, u32, String)> {
     let of = |port: &PortSpec| {
         let addresses = port.published.map_or_else(|| vec![String::new()], |_| host_addresses(container, port));

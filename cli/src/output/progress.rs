@@ -1,4 +1,4 @@
-//! What happens to each container: lines that are redrawn on a terminal, plain lines elsewhere.
+//! Per-container progress output. Lines are redrawn in place on a terminal and appended otherwise.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -10,40 +10,40 @@ use super::safe::SafeText;
 use super::table::printable;
 use crate::terminal;
 
-/// Shows how tasks come along, on standard error.
+/// A display of task progress on standard error.
 #[derive(Debug)]
 pub struct Progress {
     started: Instant,
     style: Style,
     drawn: usize,
     shown: BTreeMap<String, Line>,
-    /// What is said of services, below their containers.
+    /// Status notes by service name, drawn below the containers.
     notes: BTreeMap<String, String>,
 }
 
-/// What is shown of one container.
+/// The progress line of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Line {
     words: String,
     settled: bool,
     failed: bool,
-    /// Tenths of a second since the command began.
+    /// Tenths of a second since the command started.
     tenths: u64,
 }
 
 impl Progress {
-    /// Begins.
+    /// Creates a progress display and starts its timer.
     pub fn new() -> Self {
         let (shown, notes) = Default::default();
         Self { started: Instant::now(), style: manner::style(), drawn: 0, shown, notes }
     }
 
-    /// Has a line about a service redrawn with its containers from the next change on.
+    /// Sets the status note of a service. The note is drawn below the containers from the next update on.
     pub fn note(&mut self, service: &str, line: String) {
         self.notes.insert(service.to_owned(), printable(&line));
     }
 
-    /// Shows what has changed.
+    /// Updates the display with the current state of `tasks`.
     pub fn show(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
         let tenths = u64::try_from(self.started.elapsed().as_millis() / 100).unwrap_or(u64::MAX);
         let mut changed = Vec::new();
@@ -63,7 +63,7 @@ impl Progress {
         }
     }
 
-    /// Containers whose task is gone have been removed.
+    /// Marks the containers whose task no longer exists as removed.
     fn forget(&mut self, tasks: &[Task], tenths: u64, changed: &mut Vec<(String, Line)>) {
         for (name, line) in &mut self.shown {
             if line.words != "Removed" && !tasks.iter().any(|task| task.name == *name) {
@@ -88,7 +88,7 @@ impl Progress {
             let seconds = format!("{}.{}s", line.tenths / 10, line.tenths % 10);
             text.control("\x1b[2K ").control(mark).push(&format!(" Container {name:width$}  {words:24} {seconds}\n"));
         }
-        // A note may take several lines, and fewer than before.
+        // Clear the rest of the screen, because a note can wrap and may now need fewer lines than before.
         text.control("\x1b[J");
         for note in self.notes.values() {
             text.push(note).push("\n");
@@ -98,14 +98,14 @@ impl Progress {
         text.eprint();
     }
 
-    /// Other output follows: what is drawn stays as it is.
+    /// Stops redrawing, so that other output can follow. The lines already drawn stay on the screen.
     pub fn rest(&mut self) {
         if self.style == Style::Redrawn {
             self.style = Style::Quiet;
         }
     }
 
-    /// Ends; what is drawn stays.
+    /// Closes the display. The lines already drawn stay on the screen.
     pub fn finish(self) {}
 }
 
@@ -115,12 +115,12 @@ impl Default for Progress {
     }
 }
 
-/// Tells of one thing that is done, such as a volume that was removed.
+/// Reports a completed step, such as the removal of a volume.
 pub fn done(kind: &str, name: &str, words: &str) {
     tell(kind, name, words, true);
 }
 
-/// Tells of one thing that is under way, or done.
+/// Reports a step that is in progress, or that is complete if `settled` is set.
 pub fn tell(kind: &str, name: &str, words: &str, settled: bool) {
     let line = Line { words: words.into(), settled, failed: false, tenths: 0 };
     say(manner::style(), kind, name, &line);
@@ -143,7 +143,7 @@ fn say(style: Style, kind: &str, name: &str, line: &Line) {
     eprintln!("{text}");
 }
 
-/// What a task does in Docker's words, whether it has come to rest, and whether it failed.
+/// Returns Docker's status text for a task, whether the task has reached a stable state, and whether it failed.
 fn words(task: &Task, waiting: &BTreeMap<TaskId, String>) -> (String, bool, bool) {
     let status = &task.status;
     let container = status.container.as_ref();

@@ -1,9 +1,9 @@
 //! The only way for text to reach standard output and standard error (ADR 48).
 //!
 //! Names, labels and error messages come from images, registries and workers, and a terminal executes the control
-//! characters in them (CWE-150). [`SafeText`] escapes everything that is put into it, except sequences that are written in
-//! Orca's source. `chaos-tests/tests/tidy/terminal.rs` lists the files that may bypass it, to copy a container's own output
-//! or an archive.
+//! characters in them (CWE-150). [`SafeText`] escapes everything that is put into it, except sequences that are written
+//! in Orca's source. `chaos-tests/tests/tidy/terminal.rs` lists the files that may bypass it, to copy a container's own
+//! output or an archive.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
@@ -74,7 +74,7 @@ impl SafeText {
         self.push(text).control("\x1b[0m")
     }
 
-    /// Returns the text drawn from the top of the screen, with everything beside and below it cleared.
+    /// Returns the text wrapped in sequences that draw it from the top of the screen and clear the rest of the screen.
     pub fn full_screen(&self) -> Self {
         Self(format!("\x1b[H{}\x1b[J", self.0.replace('\n', "\x1b[K\n")))
     }
@@ -85,7 +85,7 @@ impl SafeText {
         stdout.write_all(self.0.as_bytes()).and_then(|()| stdout.flush())
     }
 
-    /// Writes the text to standard error. Errors are ignored: a reader that has gone away fails no command.
+    /// Writes the text to standard error. Errors are ignored, so that a closed pipe does not fail the command.
     pub fn eprint(&self) {
         let _ = io::stderr().lock().write_all(self.0.as_bytes());
     }

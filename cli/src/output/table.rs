@@ -1,40 +1,41 @@
-//! Tables as Docker prints them: columns padded with three spaces, at least ten wide, no lines.
+//! Docker-style tables: no borders, and columns that are padded with three spaces and at least ten characters wide.
 
-/// The narrowest that a column is, with its padding, and the padding.
+/// Minimum width of a column, including its padding.
 const WIDTH_MIN: usize = 10;
 const PADDING: usize = 3;
 
-/// Rows under a header.
+/// A table with a header row.
 #[derive(Debug, Default)]
 pub struct Table {
     text: String,
 }
 
 impl Table {
-    /// An empty table.
+    /// Creates a table that has only a header.
     pub fn new(header: &[&'static str]) -> Self {
         Self { text: header.join("\t") + "\n" }
     }
 
-    /// Adds a row of as many cells as the header has.
+    /// Appends a row. It must have as many cells as the header.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.text.push_str(&cells.map(|cell| printable(&cell)).join("\t"));
         self.text.push('\n');
     }
 
-    /// The text, with a newline after each row.
+    /// Renders the table, with a newline after each row.
     pub fn render(&self) -> String {
         align(&self.text)
     }
 }
 
-/// Rows of which the first is the header; for columns that are known only when they come.
+/// Renders rows as a table, with the first row as the header. Use this when the columns are only known at run time.
 pub fn plain(rows: &[Vec<String>]) -> String {
     let line = |row: &Vec<String>| row.iter().map(|cell| printable(cell)).collect::<Vec<_>>().join("\t") + "\n";
     align(&rows.iter().map(line).collect::<String>())
 }
 
-/// Lines up what tabs end, as Go's `text/tabwriter`: a column is as wide as its widest cell in the lines that follow one another.
+/// Aligns tab-terminated cells like Go's `text/tabwriter`. A column is as wide as its widest cell within a block of
+/// consecutive lines.
 pub fn align(text: &str) -> String {
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     let mut widths: Vec<Vec<usize>> = lines.iter().map(|cells| vec![0; cells.len() - 1]).collect();
@@ -54,7 +55,7 @@ pub fn align(text: &str) -> String {
     lines.iter().zip(&widths).map(|(cells, widths)| line(cells, widths)).collect()
 }
 
-/// One line; what is behind the last cell is cut off.
+/// Renders one line, without trailing whitespace.
 fn line(cells: &[&str], widths: &[usize]) -> String {
     let mut text = String::new();
     for (index, cell) in cells.iter().enumerate() {
@@ -66,7 +67,7 @@ fn line(cells: &[&str], widths: &[usize]) -> String {
     text
 }
 
-/// Names and labels come from outside: what would move the cursor is shown as `?`.
+/// Replaces control characters with `?`. Names and labels are untrusted and must not move the cursor.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if super::safe::is_control(c) { '?' } else { c }).collect()
 }

@@ -1,4 +1,4 @@
-//! The file that a plan is kept in: for people what it says, for the managers what they have sealed.
+//! The plan file, which holds a human-readable plan and the encrypted plan for the managers.
 
 use std::io::Read;
 use std::path::Path;
@@ -11,21 +11,21 @@ use super::images::{Meant, Missing};
 use super::{Planned, show};
 use crate::error::{Error, Result};
 
-/// The format that this version writes.
+/// The file format version that this binary writes.
 const FORMAT: u64 = 1;
-/// Largest file that is read: a message of the API in base64, and what people read.
+/// Maximum size of a plan file, in bytes. It must fit a base64-encoded API message and the human-readable plan.
 const FILE_MAX: u64 = 128 << 20;
 
-/// What a file has for who does the plan.
+/// The parts of a plan file that `orca apply` needs.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Saved {
-    /// What the managers have sealed.
+    /// The plan as encrypted by the managers.
     pub sealed: Vec<u8>,
-    /// What the names of images meant; releases before did not say.
+    /// The image IDs that the image names resolved to at planning time. Empty in files from older versions.
     pub meant: Meant,
 }
 
-/// Writes the file.
+/// Writes a plan file.
 pub fn write(path: &Path, planned: &Planned, images: &[Missing], meant: &Meant) -> Result<()> {
     let document = json!({
         "orcaPlan": FORMAT,
@@ -37,7 +37,10 @@ pub fn write(path: &Path, planned: &Planned, images: &[Missing], meant: &Meant) 
     std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.into(), source })
 }
 
-/// Reads it.
+/// Reads a plan file.
+///
+/// # Errors
+/// Fails if the file cannot be read, is not a plan, has another format version, or is corrupt.
 pub fn read(path: &Path) -> Result<Saved> {
     let error = |source| Error::File { action: "read", path: path.into(), source };
     let mut text = String::new();

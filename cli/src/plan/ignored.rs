@@ -1,5 +1,5 @@
-//! What managers leave out of a service while one of them is of the release before. The command says so: a leader of that release does
-//! not even see it.
+//! Warns about service settings that are dropped while any manager runs the previous version. The CLI must print the
+//! warning, because a leader on that version does not see the settings at all.
 
 use api::control::{ApplyStackRequest, GetClusterRequest};
 use api::types::ServiceSpec;
@@ -8,16 +8,16 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::output::manner;
 
-/// The feature level from which on variables of an image can be unset.
+/// The first feature level that supports unsetting an image's environment variables.
 const UNSETS: u32 = 2;
 
-/// Warns of what will not come of a stack's services.
+/// Warns about settings of a stack's services that the cluster does not support yet.
 pub async fn warn_of_stack(client: &mut Client, request: &ApplyStackRequest) -> Result<()> {
     let Some(stack) = &request.stack else { return Ok(()) };
     warn_of(client, &stack.services).await
 }
 
-/// Warns of what will not come of these services.
+/// Warns about settings of `services` that the cluster does not support yet.
 pub async fn warn_of(client: &mut Client, services: &[ServiceSpec]) -> Result<()> {
     let warnings: Vec<String> = services.iter().filter_map(warning).collect();
     if warnings.is_empty() {

@@ -1,4 +1,5 @@
-//! Images of the tasks that come to nodes: what would have to be fetched, and which ones names mean there.
+//! Checks the images of planned tasks on their target nodes: which images must be pulled, and which IDs the image names
+//! resolve to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,24 +11,24 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::registry;
 
-/// How many nodes are asked at once.
+/// Maximum number of nodes to query concurrently.
 const AT_ONCE: usize = 16;
 
-/// An image that a node has not.
+/// An image that a node needs but does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
-    /// The node's name.
+    /// The hostname of the node.
     pub node: String,
-    /// The image.
+    /// The image reference. Empty if the node could not be queried.
     pub image: String,
-    /// Bytes to fetch, or why nobody knows how many.
+    /// The number of bytes to download, or the reason why it is unknown.
     pub bytes: Result<u64, String>,
 }
 
-/// The ids of images, by nodes and names.
+/// Image IDs, by node ID and then by image name.
 pub type Meant = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The images of the tasks that come to each node.
+/// Returns the images that the planned tasks need, by target node.
 fn wanted(planned: &Planned) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut wanted: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for service in &planned.reply.services {
@@ -38,12 +39,13 @@ fn wanted(planned: &Planned) -> BTreeMap<&str, BTreeSet<&str>> {
     wanted
 }
 
-/// The connection by which a node answers; `own` is the one that is connected to.
+/// Returns a client for `node`. `own` is the ID of the node that `client` is connected to.
 fn at(client: &Client, own: &str, node: &str) -> Result<Client> {
     if node == own { Ok(client.clone()) } else { client.at(node) }
 }
 
-/// What the names of a project's images mean now. They are its node's own, and may mean others when the plan is done.
+/// Resolves the image names of a project to their current IDs. The names are local to the node and may refer to other
+/// images by the time the plan is applied.
 pub async fn meant(client: &Client, planned: &Planned) -> Result<Meant> {
     ids(client, wanted(planned)).await
 }
@@ -64,7 +66,7 @@ async fn ids(client: &Client, wanted: BTreeMap<&str, BTreeSet<&str>>) -> Result<
     Ok(meant)
 }
 
-/// Refuses a plan whose names mean other images by now than it was made with.
+/// Fails if any image name now resolves to a different ID than when the plan was created.
 pub async fn check(client: &Client, then: &Meant) -> Result<()> {
     let names = then.iter().map(|(node, images)| (node.as_str(), images.keys().map(String::as_str).collect()));
     let moved = moved(then, &ids(client, names.collect()).await?);
@@ -77,14 +79,14 @@ pub async fn check(client: &Client, then: &Meant) -> Result<()> {
     )))
 }
 
-/// The names that mean something else, or nothing any more.
+/// Returns the image names that now resolve to a different ID or no longer exist.
 fn moved<'a>(then: &'a Meant, now: &Meant) -> BTreeSet<&'a str> {
     let is_same = |node: &String, name: &String, id: &String| now.get(node).and_then(|ids| ids.get(name)) == Some(id);
     let all = then.iter().flat_map(|(node, ids)| ids.iter().map(move |(name, id)| (node, name, id)));
     all.filter(|(node, name, id)| !is_same(node, name, id)).map(|(_, name, _)| name.as_str()).collect()
 }
 
-/// Asks each node to which a task comes.
+/// Queries each node that would receive a task for the images that it lacks.
 pub async fn missing(client: &Client, planned: &Planned) -> Result<Vec<Missing>> {
     let wanted = wanted(planned);
     if wanted.is_empty() {

@@ -1,4 +1,5 @@
-//! `orca plan` and `orca apply`: what a Compose file would change, told first, and done as told or not at all.
+//! `orca plan` and `orca apply`: previews the changes that a Compose file would make, then applies exactly those
+//! changes or none.
 
 mod file;
 pub mod ignored;
@@ -22,7 +23,7 @@ use crate::{service, stack};
 
 pub use show::changes;
 
-/// Exit code of a plan that changes something.
+/// Exit code of `orca plan` when the plan contains changes.
 const CHANGES: u8 = 2;
 
 /// Arguments of `orca plan`.
@@ -30,19 +31,19 @@ const CHANGES: u8 = 2;
 pub struct PlanArgs {
     #[command(flatten)]
     project: ProjectArgs,
-    /// Plan the cluster's stack of this name, as `stack deploy` makes it; else this node's project, as `up` does
+    /// Plan a `stack deploy` of the stack with this name, instead of an `up` of the project on this node
     #[arg(long, value_name = "NAME", conflicts_with = "project_name")]
     stack: Option<String>,
-    /// Remove services of the stack that the file no longer has
+    /// Prune services that are no longer in the Compose file
     #[arg(long, requires = "stack")]
     prune: bool,
-    /// When images of the stack get the digests that their names mean now: always, changed, never
+    /// Query the registry to resolve the stack's image digests: always, changed, never
     #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true, requires = "stack")]
     resolve_image: Option<ResolveImage>,
-    /// Write the plan into this file, for `orca apply`
+    /// Save the plan to a file, for `orca apply`
     #[arg(short, long, value_name = "FILE", conflicts_with = "dry_run")]
     output: Option<PathBuf>,
-    /// text or json
+    /// Output format: text or json
     #[arg(long, default_value = "text", value_parser = ["text", "json"], hide_possible_values = true)]
     format: String,
     /// Use remote Compose files without asking for confirmation
@@ -55,22 +56,22 @@ pub struct PlanArgs {
 pub struct ApplyArgs {
     #[command(flatten)]
     pub wait: service::WaitFlags,
-    /// What `orca plan -o FILE` has written
+    /// Plan file written by `orca plan -o FILE`
     file: PathBuf,
 }
 
-/// What would be done.
+/// The changes that deploying a stack or project would make.
 pub struct Planned {
-    /// The stack or project.
+    /// The name of the stack or project.
     pub name: String,
-    /// What the managers say.
+    /// The result of the managers' dry run.
     pub reply: PlanReply,
-    /// The cluster's nodes.
+    /// The cluster's nodes, used to show hostnames.
     pub nodes: Vec<Node>,
 }
 
 impl Planned {
-    /// Asks the managers.
+    /// Requests a plan from the managers. With `save`, the response includes an encrypted copy for `orca apply`.
     pub async fn ask(client: &mut Client, request: ApplyStackRequest, save: bool) -> Result<Self> {
         let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
         ignored::warn_of_stack(client, &request).await?;
@@ -80,7 +81,7 @@ impl Planned {
         Ok(Self { name, reply, nodes })
     }
 
-    /// Tells what is about to happen, a line a service.
+    /// Prints a one-line summary of the pending changes for each service.
     pub fn tell(&self) -> Result<()> {
         for service in &self.reply.services {
             match manner::style() {
@@ -91,7 +92,7 @@ impl Planned {
         Ok(())
     }
 
-    /// What a node is called.
+    /// Returns the hostname of a node, or its ID if the hostname is unknown.
     fn node<'a>(&'a self, id: &'a str) -> &'a str {
         let node = self.nodes.iter().find(|node| node.id == id);
         let name = node.and_then(|node| node.description.as_ref()).map(|description| description.hostname.as_str());
@@ -99,7 +100,7 @@ impl Planned {
     }
 }
 
-/// Tells what would change; the exit code says whether anything would.
+/// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &Host, args: PlanArgs) -> Result<()> {
     compose::assume_yes(args.yes);
     args.project.choose_manner()?;
@@ -124,7 +125,7 @@ pub async fn plan(host: &Host, args: PlanArgs) -> Result<()> {
     let planned = Planned::ask(&mut client, request, saves).await?;
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
-        // Those of a stack have their digests.
+        // The images of a stack are already pinned to digests.
         let meant = if args.stack.is_none() { images::meant(&client, &planned).await? } else { images::Meant::new() };
         file::write(path, &planned, &images, &meant)?;
     }
@@ -138,7 +139,7 @@ pub async fn plan(host: &Host, args: PlanArgs) -> Result<()> {
     }
 }
 
-/// Does what a plan says, and waits for it.
+/// Applies a saved plan and waits for the services to converge.
 pub async fn apply(host: &Host, args: ApplyArgs) -> Result<()> {
     let saved = file::read(&args.file)?;
     let mut client = Client::connect(host).await?;

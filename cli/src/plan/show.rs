@@ -1,4 +1,4 @@
-//! A plan in words, a line a service, and as JSON.
+//! Renders a plan as text, with one line per service, and as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -13,12 +13,12 @@ use crate::output::human;
 use crate::output::table::printable;
 use crate::registry::shown;
 
-/// What changes beside services.
+/// Returns the planned changes to networks, secrets and configs.
 pub fn objects(reply: &PlanReply) -> impl Iterator<Item = &PlanStep> {
     reply.steps.iter().filter(|step| step.kind() != PlanKind::Container)
 }
 
-/// For people. `before` is what is done first.
+/// Renders the plan as human-readable text. `before` lists the steps that must run first.
 pub fn text(planned: &Planned, images: &[Missing], before: &[Step]) -> String {
     let mut text = String::new();
     for step in before {
@@ -82,7 +82,8 @@ fn word(action: PlanAction) -> &'static str {
     }
 }
 
-/// The same while it happens, in Docker's words.
+/// Returns the line that announces a service's changes while they are applied, in Docker's wording (`Updating service
+/// …`).
 pub fn sentence(planned: &Planned, service: &ServicePlan) -> String {
     let verb = match service.action() {
         PlanAction::Created => "Creating",
@@ -92,14 +93,14 @@ pub fn sentence(planned: &Planned, service: &ServicePlan) -> String {
     format!("{verb} service {}{}\n", service.name, changes(planned, service))
 }
 
-/// What becomes of a service: ` (image a:1 -> a:2): replace 2 tasks on host1, host2`.
+/// Describes the changes to a service, such as ` (image a:1 -> a:2): replace 2 tasks on host1, host2`.
 pub fn changes(planned: &Planned, service: &ServicePlan) -> String {
     let mut text = String::new();
     if !service.differences.is_empty() {
         let differences: Vec<String> = service.differences.iter().map(difference).collect();
         let _ = write!(text, " ({})", differences.join(", "));
     }
-    // Tasks to which the same happens are told of together, in the order in which they come.
+    // Group tasks with the same action, in order of first appearance.
     let mut groups: Vec<(String, usize, BTreeSet<String>)> = Vec::new();
     for task in &service.tasks {
         let (what, place) = turn(planned, task);
@@ -120,7 +121,8 @@ pub fn changes(planned: &Planned, service: &ServicePlan) -> String {
     printable(&text)
 }
 
-/// What happens to a task, with room for how many there are (#) and where (@); and where.
+/// Returns a template that describes the change to a task, and the node that it happens on. In the template, `#` stands
+/// for the number of tasks and `@` for the list of nodes.
 fn turn(planned: &Planned, task: &TaskPlan) -> (String, Option<String>) {
     let (from, to) = (planned.node(&task.from).to_owned(), planned.node(&task.to).to_owned());
     match (task.action(), &task.waits) {
@@ -142,7 +144,7 @@ fn difference(difference: &Difference) -> String {
     }
 }
 
-/// For programs.
+/// Renders the plan as JSON.
 pub fn json(planned: &Planned, images: &[Missing], before: &[Step]) -> Value {
     let task = |task: &TaskPlan| {
         let node = |id: &str| (!id.is_empty()).then(|| planned.node(id).to_owned());

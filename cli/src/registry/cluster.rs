@@ -1,4 +1,4 @@
-//! Images of services: which digest a name means for every node of the cluster.
+//! Pins the images of services to digests, so that every node of the cluster runs the same image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,22 +14,23 @@ use super::{credentials, pull_image};
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// How many names are looked up at once.
+/// Maximum number of image names to resolve concurrently.
 const AT_ONCE: usize = 8;
 
-/// When a service's image gets the digest that its name means now.
+/// When to resolve the image of a service to its current digest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum ResolveImage {
-    /// Whenever the service is declared
+    /// Resolve the image on every deployment
     #[default]
     Always,
-    /// When its image is another one than before
+    /// Resolve the image only when its name has changed
     Changed,
-    /// Never: each node takes what it has under the name
+    /// Do not resolve the image; each node uses its local image of that name
     Never,
 }
 
-/// Gives the images of services the digests that they mean, so that all nodes run the same. `before` are the services as they are.
+/// Pins the images of `services` to digests, so that all nodes run the same image. `before` holds the specs that are
+/// currently deployed.
 pub async fn pin_images(
     client: &mut Client,
     services: &mut [ServiceSpec],
@@ -45,7 +46,7 @@ pub async fn pin_images(
         known.filter(|known| is_same(&known.container.image, &service.container.image))
     };
     let kept = |service: &ServiceSpec| known(service).filter(|_| when == ResolveImage::Changed);
-    // The image, and the digest under which the service has it so far.
+    // The lookup key: the image name, and the digest that the service is currently pinned to.
     let wanted = |service: &ServiceSpec| {
         let current = known(service).and_then(|known| known.container.image.split_once('@'));
         (service.container.image.clone(), current.map(|(_, digest)| digest.to_owned()))
@@ -70,12 +71,12 @@ pub async fn pin_images(
     Ok(())
 }
 
-/// What a name means for the cluster.
+/// An image reference resolved for the whole cluster.
 #[derive(Clone)]
 struct Pinned {
-    /// The whole name, with a digest where it can have one.
+    /// The image reference, with a digest if it can have one.
     image: String,
-    /// What the image runs on.
+    /// The platforms that the image supports.
     platforms: Vec<String>,
 }
 
@@ -86,14 +87,15 @@ impl Pinned {
     }
 }
 
-/// Gives a service's image the digest that it means for the cluster, and says what it runs on; an id, which has none, stays as it is.
+/// Pins the image of a service to a digest and records the platforms that it supports. An image ID has no digest and is
+/// left unchanged.
 pub async fn in_cluster(client: &mut Client, service: &mut ServiceSpec) -> Result<()> {
     pin(client, &service.container.image, None).await?.give(service);
     Ok(())
 }
 
-/// Has the node that is asked pull, as the user who is logged in, those of the images that no other node gives to it,
-/// and their registries to nobody without a login. The others fetch them from it.
+/// Pulls private images to the connected node with the user's credentials. An image counts as private if the node can
+/// get it neither from another node nor anonymously from its registry. The other nodes then fetch it from this node.
 pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
     let request = MissingImagesRequest { images: images.into_iter().collect() };
     let missing = client.node.missing_images(request).await?.into_inner().images;
@@ -131,14 +133,14 @@ async fn pin(client: &mut Client, image: &str, current: Option<String>) -> Resul
     Ok(Pinned { image, platforms })
 }
 
-/// Whether a pinned name is what somebody wrote without a digest.
+/// Returns whether `pinned` is the reference `written` with a digest appended.
 fn is_same(pinned: &str, written: &str) -> bool {
     let name = |text: &str| text.parse::<Reference>().map(|name| name.with_default_tag().to_string());
     let (Some((before, _)), Ok(written)) = (pinned.split_once('@'), name(written)) else { return false };
     name(before).is_ok_and(|before| before == written)
 }
 
-/// An image as lists show it: where it has a tag, without the digest that it was given.
+/// Returns an image reference for display. The digest is omitted if the reference has a tag.
 pub fn shown(image: &str) -> &str {
     match image.split_once('@') {
         Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,

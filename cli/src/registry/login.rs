@@ -13,42 +13,42 @@ use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 use crate::{output::format, terminal};
 
-/// Docker's own registry, under all the names that people give it.
+/// Host names that refer to Docker Hub.
 const DOCKER_HUB: [&str; 4] = ["docker.io", "index.docker.io", "registry-1.docker.io", "hub.docker.com"];
-/// Longest password from standard input.
+/// Maximum length of a password read from standard input, in bytes.
 const PASSWORD_MAX: u64 = 64 << 10;
 
 /// Arguments of `orca login`.
 #[derive(Debug, Args)]
 pub struct LoginArgs {
-    /// User name
+    /// Username
     #[arg(short, long)]
     username: Option<String>,
-    /// Password or token; others on this machine can see it while the command runs
+    /// Password or token (visible to other users of this machine while the command runs)
     #[arg(short, long, conflicts_with = "password_stdin")]
     password: Option<String>,
-    /// Read the password from standard input
+    /// Take the password from stdin
     #[arg(long, requires = "username")]
     password_stdin: bool,
-    /// Registry; docker.io if none is given
+    /// Registry server (default: docker.io)
     server: Option<String>,
 }
 
 /// Arguments of `orca logout`.
 #[derive(Debug, Args)]
 pub struct LogoutArgs {
-    /// Registry; docker.io if none is given
+    /// Registry server (default: docker.io)
     server: Option<String>,
 }
 
-/// Asks the registry whether it knows the user, and keeps the credentials if so.
+/// Verifies the user's credentials with the registry and stores them if they are valid.
 pub async fn login(host: &Host, args: LoginArgs) -> Result<()> {
     let domain = domain(args.server.as_deref())?;
     let logins = logins()?;
     if args.password.is_some() {
         eprintln!("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
     }
-    // Who is logged in need not say it again.
+    // If no credentials were given, try the stored ones first.
     let known = logins.get(&domain)?.filter(|_| args.username.is_none() && args.password.is_none());
     let mut client = Client::connect_or_start(host).await?;
     if let Some(credentials) = known {
@@ -85,7 +85,7 @@ pub async fn login(host: &Host, args: LoginArgs) -> Result<()> {
     format::write("Login Succeeded\n")
 }
 
-/// Forgets a registry's credentials.
+/// Removes the stored credentials of a registry.
 pub async fn logout(args: LogoutArgs) -> Result<()> {
     let domain = domain(args.server.as_deref())?;
     let logins = logins()?;
@@ -95,7 +95,7 @@ pub async fn logout(args: LogoutArgs) -> Result<()> {
     }
 }
 
-/// The registry's host; people paste URLs.
+/// Extracts the registry host from the `SERVER` argument, which may also be a URL.
 fn domain(server: Option<&str>) -> Result<String> {
     let Some(server) = server.filter(|server| !server.is_empty()) else { return Ok("docker.io".into()) };
     let bare = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
@@ -103,7 +103,7 @@ fn domain(server: Option<&str>) -> Result<String> {
     if DOCKER_HUB.contains(&host) {
         return Ok("docker.io".into());
     }
-    // A registry is what a name of an image could begin with.
+    // The host is valid if it can be the domain of an image reference.
     match format!("{host}/x").parse::<image::Reference>() {
         Ok(name) if name.domain() == host => Ok(host.into()),
         _ => match format!("{host}:443/x").parse::<image::Reference>() {

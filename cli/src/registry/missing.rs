@@ -1,4 +1,4 @@
-//! `--pull`: images that a container or a service needs and the node may lack.
+//! Implements `--pull`: pulls the image of a container or service according to the pull policy.
 
 use api::node::{CreateContainerReply, CreateContainerRequest, InspectImageRequest};
 use clap::{Args, ValueEnum};
@@ -8,36 +8,36 @@ use super::pull_image;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// When to pull.
+/// When to pull an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Policy {
-    /// Before every use
+    /// Always pull the image
     Always,
-    /// When the node doesn't have it
+    /// Pull the image if it is not present on the node
     #[default]
     Missing,
-    /// Never
+    /// Never pull the image
     Never,
 }
 
-/// The flags of `run` and `create` that concern pulling.
+/// The pull-related flags of `run` and `create`.
 #[derive(Debug, Clone, Args)]
 pub struct PullFlags {
-    /// Pull the image before: always, missing, never
+    /// Pull image before creating the container: always, missing, never
     #[arg(long = "pull", value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     policy: Policy,
-    /// Platform of the image, such as linux/arm64
+    /// Set platform if the image is multi-platform, such as linux/arm64
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
     platform: Option<String>,
-    /// Do not show how a pull comes along
+    /// Suppress the pull output
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// What a daemon's answer begins with when it lacks an image.
+/// The prefix of the daemon's error message for a missing image.
 const NO_SUCH_IMAGE: &str = "No such image: ";
 
-/// Makes a container, with its image pulled as the flags say.
+/// Creates a container, pulling its image first if the flags require it.
 pub async fn create(
     client: &mut Client,
     request: CreateContainerRequest,
@@ -63,7 +63,7 @@ pub async fn create(
     }
 }
 
-/// What is wrong with a name that is neither an id nor any image's.
+/// Returns the parse error if `image` is neither a valid reference nor an image ID.
 fn misnamed(image: &str) -> Option<Error> {
     let id = image.strip_prefix("sha256:").unwrap_or(image);
     let is_id = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -71,7 +71,8 @@ fn misnamed(image: &str) -> Option<Error> {
     Some(Error::Registry(wrong.to_string()))
 }
 
-/// Whether the image that is here, if any, is of the platform that was asked for.
+/// Returns `false` if the image exists locally but for a different platform than `--platform` requests. With `--pull
+/// never`, that is an error.
 async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Result<bool> {
     let Some(text) = &flags.platform else { return Ok(true) };
     let wanted: image::manifest::Platform = text.parse().map_err(|error: image::Error| Error::Flag {
@@ -90,7 +91,7 @@ async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Re
     Ok(false)
 }
 
-/// The image, if the node has it.
+/// Looks up an image on the node. Returns `None` if it is not present.
 pub async fn find(client: &mut Client, image: &str) -> Result<Option<api::node::Image>> {
     match client.node.inspect_image(InspectImageRequest { image: image.to_owned() }).await {
         Ok(reply) => Ok(Some(reply.into_inner())),
@@ -103,7 +104,7 @@ fn lacks_image(status: &tonic::Status) -> bool {
     status.code() == Code::NotFound && status.message().starts_with(NO_SUCH_IMAGE)
 }
 
-/// An id is no name that a registry knows.
+/// Returns whether `image` is a reference. An image ID cannot be pulled.
 fn could_be_pulled(image: &str) -> bool {
     image.parse::<image::Reference>().is_ok()
 }

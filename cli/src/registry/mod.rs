@@ -1,6 +1,7 @@
-//! `orca pull|push|login|logout`, and pulling what `run` and `up` lack.
+//! `orca pull|push|login|logout`, and implicit pulls for `run` and `up`.
 //!
-//! The daemon talks to registries; who one is there is read here, from the user's own Docker configuration.
+//! The daemon contacts the registries. The CLI reads the credentials from the user's Docker configuration and passes
+//! them to the daemon.
 
 mod cluster;
 mod login;
@@ -33,7 +34,7 @@ use crate::daemon::registries::CERTS;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
-/// How long a registry may be silent.
+/// How long to wait for a registry that sends no data.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl From<image::registry::Error> for Error {
@@ -42,7 +43,8 @@ impl From<image::registry::Error> for Error {
     }
 }
 
-/// Registries as this program itself talks to them; of these some may be insecure.
+/// Returns a client with which the CLI contacts registries directly. `insecure` lists the registries that do not need
+/// verified TLS.
 pub fn direct(insecure: Vec<Insecure>) -> Registries {
     Registries::new(Settings {
         mirrors: Vec::new(),
@@ -53,7 +55,8 @@ pub fn direct(insecure: Vec<Insecure>) -> Registries {
     })
 }
 
-/// Does what waits for registries where nothing else can wait, as within the reading of files: on a thread and a runtime of its own.
+/// Runs a future to completion on a dedicated thread and runtime. This lets synchronous code, such as the Compose file
+/// loader, make registry requests.
 pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
@@ -64,17 +67,19 @@ pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> 
     })
 }
 
-/// The user's logins.
+/// Opens the user's credential store.
 fn logins() -> Result<Logins> {
     let dir = docker_config::directory()
         .ok_or_else(|| Error::Registry("none of --config, DOCKER_CONFIG and HOME says where logins are kept".into()))?;
     Ok(Logins::new(&dir))
 }
 
-/// What has logins beside the file, as CI gives them to its jobs; it counts first.
+/// The environment variable through which CI systems provide credentials. It takes precedence over the configuration
+/// file.
 const LOGINS: &str = "DOCKER_AUTH_CONFIG";
 
-/// Who one is at the registry of `reference`. Without a place for logins one is nobody.
+/// Returns the user's credentials for the registry of `reference`. Returns `None` for anonymous access, including when
+/// there is no configuration directory.
 pub fn logged_in(reference: &Reference) -> Result<Option<image::registry::Credentials>> {
     let given = std::env::var(LOGINS).unwrap_or_default();
     if let Some(credentials) = DockerConfig::parse(LOGINS, given.as_bytes())?.own(reference.domain()) {
@@ -84,7 +89,7 @@ pub fn logged_in(reference: &Reference) -> Result<Option<image::registry::Creden
     Ok(logins.get(reference.domain())?)
 }
 
-/// The same as a daemon is told it.
+/// Returns the user's credentials for the registry of `reference`, in the format of the daemon API.
 pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
     Ok(logged_in(reference)?.map(wire))
 }
@@ -100,7 +105,7 @@ fn wire(credentials: image::registry::Credentials) -> Credentials {
     }
 }
 
-/// Reads a name that a registry could know.
+/// Parses an image reference.
 pub fn parse(text: &str) -> Result<Reference> {
     text.parse::<Reference>().map_err(|error| Error::Registry(error.to_string()))
 }

@@ -1,4 +1,5 @@
-//! How layers come along: one line a layer, redrawn on a terminal; elsewhere a line a change, without bytes.
+//! Per-layer progress of pulls and pushes. On a terminal, each layer has a line that is redrawn. Otherwise each state
+//! change prints a line, without byte counts.
 
 use api::image::{LayerProgress, LayerState, Progress, progress};
 use tonic::Streaming;
@@ -10,17 +11,17 @@ use crate::output::safe::SafeText;
 use crate::output::table::printable;
 use crate::terminal;
 
-/// Width of the bar.
+/// Width of a progress bar, in characters.
 const BAR: usize = 50;
 
-/// Where progress is shown.
+/// The stream that progress is written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Out {
     Stdout,
     Stderr,
 }
 
-/// Lines of layers.
+/// A progress display with one line per layer.
 #[derive(Debug)]
 pub struct Bars {
     out: Out,
@@ -28,27 +29,27 @@ pub struct Bars {
     json: bool,
     quiet: bool,
     push: bool,
-    /// Between what a line is about and how far it is.
+    /// The separator between the ID and the status in a line.
     separator: &'static str,
     lines: Vec<(String, String)>,
     drawn: usize,
 }
 
-/// The end of one tag.
+/// The result of pulling or pushing one tag.
 pub type Done = api::image::TransferDone;
 
 impl Bars {
-    /// Of a pull or push, on standard output.
+    /// Creates a display on standard output, for `orca pull` and `orca push`.
     pub fn stdout(quiet: bool, push: bool) -> Self {
         Self::new(Out::Stdout, terminal::stdout_is_terminal(), quiet, push)
     }
 
-    /// Of a pull that another command needs, on standard error.
+    /// Creates a display on standard error, for a pull that is part of another command.
     pub fn stderr(quiet: bool) -> Self {
         Self::new(Out::Stderr, terminal::stderr_is_terminal(), quiet, false)
     }
 
-    /// Of several pulls or pushes at once, in the form of Compose, on standard error.
+    /// Creates a Compose-style display on standard error, for concurrent pulls or pushes.
     pub fn compose(quiet: bool, push: bool) -> Self {
         let style = manner::style();
         let quiet = quiet || style == Style::Quiet;
@@ -60,7 +61,7 @@ impl Bars {
         Self { out, redraw, json: false, quiet, push, separator: ": ", lines: Vec::new(), drawn: 0 }
     }
 
-    /// Shows what comes; returns the tags that are done.
+    /// Displays the events of a progress stream until it ends. Returns the completed tags.
     pub async fn follow(&mut self, mut stream: Streaming<Progress>) -> Result<Vec<Done>> {
         let mut done = Vec::new();
         while let Some(Progress { event }) = stream.message().await? {
@@ -77,7 +78,7 @@ impl Bars {
         Ok(done)
     }
 
-    /// A line of its own.
+    /// Prints a message on a separate line, below the progress bars.
     pub fn say(&mut self, message: &str) {
         if !self.quiet {
             self.settle();
@@ -94,20 +95,20 @@ impl Bars {
         }
     }
 
-    /// What is drawn stays; the next lines are new ones.
+    /// Leaves the lines drawn so far on the screen, so that later progress starts on new lines.
     fn settle(&mut self) {
         self.lines.clear();
         self.drawn = 0;
     }
 
-    /// How far a layer is; of several images at once only a terminal shows it.
+    /// Updates the line of a layer. In Compose style, layers are only shown on a terminal.
     pub fn layer(&mut self, layer: &LayerProgress) {
         let id: String = layer.digest.trim_start_matches("sha256:").chars().take(12).collect();
         let moves = matches!(layer.state(), LayerState::Downloading | LayerState::Pushing);
         self.line(&id, words(layer, self.push), !moves && self.separator != " ");
     }
 
-    /// How far anything is; `plain` if it is worth a line where nothing is redrawn.
+    /// Sets the status text of the line `id`. If lines are not redrawn, the change is only printed if `plain` is set.
     pub fn line(&mut self, id: &str, text: String, plain: bool) {
         if self.quiet {
             return;
@@ -127,7 +128,7 @@ impl Bars {
         }
     }
 
-    /// Compose's lines begin with a space.
+    /// Returns the line prefix, which is a space in Compose style.
     fn margin(&self) -> &'static str {
         if self.separator == " " { " " } else { "" }
     }
@@ -149,7 +150,7 @@ impl Bars {
         self.write_safe(&SafeText::new(text));
     }
 
-    /// A reader that has gone away doesn't stop the work.
+    /// Writes to the output stream. Errors are ignored, so that a closed pipe does not abort the transfer.
     fn write_safe(&self, text: &SafeText) {
         match self.out {
             Out::Stdout => drop(text.print()),
@@ -158,7 +159,7 @@ impl Bars {
     }
 }
 
-/// Docker's words.
+/// Returns Docker's status text for a layer.
 fn words(layer: &LayerProgress, push: bool) -> String {
     let detail = layer.detail.as_deref().unwrap_or_default();
     match layer.state() {

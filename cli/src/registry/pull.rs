@@ -11,16 +11,16 @@ use crate::output::format;
 /// Arguments of `orca pull`.
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// Every tag of the repository
+    /// Download all tagged images in the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// Which platform of a multi-platform image
+    /// Set platform if the image is multi-platform
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
     platform: Option<String>,
-    /// Only print the image's name
+    /// Suppress verbose output and only print the image name
     #[arg(short, long)]
     quiet: bool,
-    /// NAME[:TAG|@DIGEST]
+    /// Image to pull: NAME[:TAG|@DIGEST]
     image: String,
 }
 
@@ -44,19 +44,19 @@ pub async fn pull(host: &Host, args: PullArgs) -> Result<()> {
     format::write(&format!("{name}\n"))
 }
 
-/// Pulls `image` and tells of it on standard error.
+/// Pulls `image`, with progress on standard error.
 pub async fn pull_image(client: &mut Client, image: &str, platform: Option<&str>, quiet: bool) -> Result<()> {
     let request = pull_request(image, platform.map(str::to_owned))?;
     pull_with(client, request, &mut Bars::stderr(quiet)).await
 }
 
-/// What a daemon is asked to pull `image`, with who one is at its registry.
+/// Builds the request to pull `image`, including the user's credentials for its registry.
 pub fn pull_request(image: &str, platform: Option<String>) -> Result<PullRequest> {
     let credentials = credentials(&parse(image)?)?;
     Ok(PullRequest { reference: image.to_owned(), platform, all_tags: false, credentials })
 }
 
-/// The digest under which its registry has `image` now; nothing is pulled.
+/// Returns the current digest of `image` in its registry, without pulling it.
 pub async fn digest(client: &mut Client, image: &str) -> Result<String> {
     let credentials = credentials(&parse(image)?)?;
     let request = ResolveRequest { reference: image.to_owned(), credentials, cluster: false, current: None };

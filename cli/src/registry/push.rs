@@ -11,16 +11,16 @@ use crate::output::format;
 /// Arguments of `orca push`.
 #[derive(Debug, Args)]
 pub struct PushArgs {
-    /// Every tag that the repository has here
+    /// Push all tags of an image to the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// Only if the image is of this platform
+    /// Push the image only if it matches this platform
     #[arg(long)]
     platform: Option<String>,
-    /// Only print the image's name
+    /// Suppress verbose output and only print the image name
     #[arg(short, long)]
     quiet: bool,
-    /// NAME[:TAG]
+    /// Image to push: NAME[:TAG]
     image: String,
 }
 
@@ -48,7 +48,7 @@ pub async fn push(host: &Host, args: PushArgs) -> Result<()> {
     Ok(())
 }
 
-/// Pushes `image` and tells of it on standard error.
+/// Pushes `image`, with progress on standard error.
 pub async fn push_image(client: &mut Client, image: &str, quiet: bool) -> Result<()> {
     let credentials = credentials(&parse(image)?)?;
     let request = PushRequest { reference: image.to_owned(), credentials, ..PushRequest::default() };

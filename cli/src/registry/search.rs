@@ -14,32 +14,32 @@ const KEYS: &[&str] = &["is-official", "stars"];
 const KIND: &str = "*search.context";
 const HEADERS: &[(&str, &str)] = &[("StarCount", "STARS"), ("IsOfficial", "OFFICIAL")];
 const COLUMNS: &str = "{{.Name}}\t{{.Description}}\t{{.StarCount}}\t{{.IsOfficial}}";
-/// How much of a description is shown, as in Docker.
+/// Maximum length of a description in the table, in characters. Same as in Docker.
 const SHOWN: usize = 45;
 
 /// Arguments of `orca search`.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
-    /// Only what fits: is-official=BOOL, stars=NUMBER
+    /// Filter output: is-official=BOOL, stars=NUMBER
     #[arg(short, long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// table, json, or a Go template
+    /// Format output using 'table', 'json', or a Go template
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// How many at most
+    /// Max number of search results
     #[arg(long, value_name = "NUMBER", default_value_t = 25, value_parser = clap::value_parser!(u64).range(1..=100))]
     limit: u64,
-    /// Whole descriptions
+    /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// The registry may answer without TLS, or with any certificate
+    /// Allow communication with an insecure registry (plain HTTP or an unverified certificate)
     #[arg(long)]
     insecure: bool,
-    /// [REGISTRY/]TERM; without a registry Docker's own is searched
+    /// Search term: [REGISTRY/]TERM (default registry: Docker Hub)
     term: String,
 }
 
-/// Lists repositories of a registry.
+/// Searches a registry for repositories and prints the results.
 pub async fn search(args: SearchArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, KEYS)?;
     let reference = parse(&args.term)?;

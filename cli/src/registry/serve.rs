@@ -1,4 +1,4 @@
-//! `orca registry serve`: a registry, in a process of its own.
+//! `orca registry serve`: runs a standalone image registry.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,46 +22,46 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::container::flags::duration;
 use crate::error::{Error, Result};
 
-/// How often it is looked for what nothing names any more.
+/// Interval between garbage collections.
 const COLLECT: Duration = Duration::from_secs(3600);
 
-/// What to do with a registry.
+/// Subcommands of `orca registry`.
 #[derive(Debug, Subcommand)]
 pub enum RegistryVerb {
-    /// Serve a registry that images can be pushed to and pulled from
+    /// Run a registry that images can be pushed to and pulled from
     Serve(ServeArgs),
 }
 
 /// Arguments of `orca registry serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Where repositories are kept
+    /// Directory in which to store repositories
     #[arg(long, value_name = "DIR", default_value = "/var/lib/orca-registry")]
     data_dir: PathBuf,
-    /// Where to answer
+    /// Address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:5000")]
     listen: SocketAddr,
-    /// The registry's certificate, and those between it and its CA
+    /// Path to the TLS certificate file, including any intermediate certificates
     #[arg(long, value_name = "FILE", requires = "tlskey")]
     tlscert: Option<PathBuf>,
-    /// Its key
+    /// Path to the TLS key file
     #[arg(long, value_name = "FILE", requires = "tlscert")]
     tlskey: Option<PathBuf>,
-    /// Answer only these users, by their passwords or by tokens: a file of htpasswd with bcrypt (`htpasswd -B`)
+    /// Require a password or token from the users in this htpasswd file, which must use bcrypt (`htpasswd -B`)
     #[arg(long, value_name = "FILE")]
     htpasswd: Option<PathBuf>,
-    /// Let everybody pull, and only users push
+    /// Allow anonymous pulls; pushes still require authentication
     #[arg(long, requires = "htpasswd")]
     public: bool,
-    /// Remove images that have had no tag for so long, such as 168h; without it they stay for who names them by digest
+    /// Delete images that have been untagged for this long, such as 168h (default: keep them available by digest)
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delete_untagged: Option<Duration>,
-    /// Answer other machines without TLS, or without asking who they are
+    /// Allow listening on a non-loopback address without TLS or without authentication
     #[arg(long)]
     insecure: bool,
 }
 
-/// Carries a verb out.
+/// Runs an `orca registry` subcommand.
 pub async fn run(verb: RegistryVerb) -> Result<()> {
     match verb {
         RegistryVerb::Serve(args) => serve(args).await,
@@ -72,7 +72,7 @@ fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error
     move |error| Error::Start { action, reason: error.to_string() }
 }
 
-/// Serves until a signal ends it.
+/// Runs the registry until it receives SIGTERM or SIGINT.
 async fn serve(args: ServeArgs) -> Result<()> {
     let is_safe = args.tlscert.is_some() && args.htpasswd.is_some();
     if !args.listen.ip().is_loopback() && !is_safe && !args.insecure {
@@ -92,7 +92,8 @@ async fn serve(args: ServeArgs) -> Result<()> {
     eprintln!("Serving {} at {address}", args.data_dir.display());
     let mut terminate = signal(SignalKind::terminate()).map_err(failed("watch for signals"))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed("watch for signals"))?;
-    // Connection limits follow the soft limit, which is often 1024. Raising it to the hard limit needs no privilege.
+    // Connection limits are derived from the soft limit, which is often 1024. Raising it to the hard limit needs no
+    // privilege.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     let (handshakes, hashing) = (Handshakes::default(), FairQueue::new(CONCURRENT_HASHES));
@@ -106,7 +107,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
     Ok(())
 }
 
-/// Removes what nothing names, now and every hour.
+/// Garbage-collects unreferenced blobs, at startup and then every hour.
 async fn collect(registry: Arc<Registry>, untagged: Option<Duration>) {
     loop {
         let (sweeping, rules) = (registry.clone(), Rules { grace: GRACE, untagged, now: SystemTime::now() });
@@ -124,7 +125,7 @@ struct Server {
     gate: Option<Gate>,
     tls: Option<Arc<ServerConfig>>,
     handshakes: Handshakes,
-    /// Shares bcrypt among source addresses.
+    /// Shares bcrypt capacity fairly among source addresses.
     hashing: FairQueue,
 }
 
@@ -157,7 +158,8 @@ impl Server {
         .await;
     }
 
-    /// Returns the stage that a request's credentials earn, or the response to send instead: a refusal or a token.
+    /// Authenticates a request and returns the resulting connection stage. `Err` holds the response to send instead,
+    /// which is a rejection or a token.
     async fn authorize<B>(&self, request: &mut Request<B>, slot: &Slot) -> Result<Stage, Box<Answer>> {
         let Some(gate) = &self.gate else { return Ok(Stage::Public) };
         let mut _turn = None;

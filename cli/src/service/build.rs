@@ -1,4 +1,4 @@
-//! Flags into a spec.
+//! Builds a `ServiceSpec` from command-line flags.
 
 use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig};
 
@@ -7,7 +7,8 @@ use super::values;
 use crate::container::{flags, mounts};
 use crate::error::{Error, Result};
 
-/// A flag whose value has a reason against it.
+/// Returns a closure that turns a reason into the error for an invalid flag value. The value is truncated to 200
+/// characters.
 pub fn invalid(flag: &'static str, value: &str) -> impl FnOnce(String) -> Error {
     let value = value.chars().take(200).collect();
     move |reason| Error::Flag { flag, value, reason }
@@ -20,7 +21,7 @@ fn given<T>(present: &mut T, change: Option<T>) {
 }
 
 impl Common {
-    /// Puts what is given into the spec; the rest stays.
+    /// Applies the flags that were given to `spec` and leaves the other fields unchanged.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         given(&mut spec.endpoint_mode, self.endpoint_mode);
         given(&mut spec.placement.max_replicas, self.replicas_max_per_node);
@@ -32,7 +33,7 @@ impl Common {
                 self.rollback.apply(spec.rollback.get_or_insert_default());
                 None
             }
-            // The next `up` would be refused if they did from now on.
+            // Enabling rolling updates here would cause the next `orca up` to be rejected.
             None => Some("containers of `orca up` do not roll: they are replaced all at once"),
         };
         if let Some(reason) = vain.filter(|_| is_update_given(self)) {
@@ -126,13 +127,13 @@ impl RollbackFlags {
     }
 }
 
-/// The restart policy of what does not say any.
+/// Returns the default restart condition for a service mode.
 fn restarts(mode: ServiceMode) -> RestartCondition {
     if mode.is_job() { RestartCondition::OnFailure } else { RestartCondition::Always }
 }
 
 impl CreateArgs {
-    /// The service that these flags describe.
+    /// Builds the spec of the service that these flags describe.
     pub fn spec(self, name: String) -> Result<ServiceSpec> {
         let common = self.common.clone();
         let mode = values::mode(&self.mode, common.replicas, common.max_concurrent);
@@ -186,7 +187,7 @@ impl CreateArgs {
     }
 }
 
-/// Whether any flag says how tasks give way.
+/// Returns whether any `--update-*` or `--rollback-*` flag was given.
 fn is_update_given(common: &Common) -> bool {
     common.update != UpdateFlags::default() || common.rollback != RollbackFlags::default()
 }

@@ -17,7 +17,7 @@ use crate::registry::{in_cluster, pull_private};
 /// Arguments of `orca service rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// Services: names or ids
+    /// Service names or IDs
     #[arg(required = true)]
     services: Vec<String>,
 }
@@ -27,7 +27,7 @@ pub struct RemoveArgs {
 pub struct RollbackArgs {
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// The service: its name or id
+    /// Service name or ID
     service: String,
 }
 
@@ -36,15 +36,15 @@ pub struct RollbackArgs {
 pub struct ScaleArgs {
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// Services and their numbers of replicas
+    /// Services and their desired numbers of replicas
     #[arg(required = true, value_name = "SERVICE=REPLICAS")]
     scales: Vec<String>,
 }
 
-/// How often a change is made again that somebody else's came before.
+/// Maximum number of retries when an update conflicts with a concurrent one.
 const TRIES: u32 = 5;
 
-/// Declares a service.
+/// Creates a service and waits for it to converge.
 pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
     let wait = args.common.wait.clone();
     let mut client = Client::connect_or_start(host).await?;
@@ -72,7 +72,7 @@ fn parse(id: &str) -> Result<ServiceId> {
     id.parse().map_err(|_| Error::NotConverged(format!("the daemon calls a service {id:?}, which is no id")))
 }
 
-/// A name after the image, with a number where it is taken.
+/// Derives a service name from the image name, and appends a number if that name is already in use.
 fn free_name(services: &[Service], image: &str) -> String {
     let image = image.split('@').next().unwrap_or_default();
     let last = image.rsplit('/').next().unwrap_or_default();
@@ -84,7 +84,8 @@ fn free_name(services: &[Service], image: &str) -> String {
     names.find(|name| !taken(name)).unwrap_or(base)
 }
 
-/// Changes the spec of a service; a change of somebody else's in between is no failure. The service, and the state's version.
+/// Applies `edit` to the spec of a service, and retries on a version conflict. Returns the service as it was before the
+/// change, and the state version that includes the change.
 async fn change(
     client: &mut Client,
     name: &str,
@@ -103,7 +104,7 @@ async fn change(
     }
 }
 
-/// Changes a service.
+/// Updates a service and waits for it to converge.
 pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     args.check()?;
     let mut client = Client::connect(host).await?;
@@ -139,7 +140,7 @@ pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     converge::wait(&mut client, service.id, since, aim, &wait).await
 }
 
-/// Makes a service what it was.
+/// Rolls a service back to its previous spec and waits for it to converge.
 pub async fn rollback(host: &Host, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     go_back(&mut client, &args.service, &args.wait).await
@@ -157,7 +158,8 @@ async fn go_back(client: &mut Client, name: &str, wait: &WaitFlags) -> Result<()
             Err(status) => return Err(change_failed(status)),
         };
         let now = ask(client, name).await?;
-        // Where somebody else has taken it back meanwhile, the way back would lead forth again.
+        // Do not retry if the spec has changed. If another client has just rolled back, a second rollback would undo
+        // that.
         if now.spec != service.spec {
             return Err(status.into());
         }
@@ -167,7 +169,7 @@ async fn go_back(client: &mut Client, name: &str, wait: &WaitFlags) -> Result<()
     converge::wait(client, service.id, since, Aim::Back, wait).await
 }
 
-/// Sets numbers of replicas.
+/// Sets the number of replicas of each service and waits for them to converge.
 pub async fn scale(host: &Host, args: ScaleArgs) -> Result<()> {
     let mut scales = Vec::new();
     for scale in &args.scales {
@@ -213,7 +215,8 @@ pub async fn scale(host: &Host, args: ScaleArgs) -> Result<()> {
     if changed.is_empty() { several(failed) } else { partly(failed, waited) }
 }
 
-/// What a command ends with that has changed some services, and could not change others: that is no refusal, after which nothing has changed.
+/// Returns the result of a command that changed some services but may have failed to change others. Such a failure gets
+/// the exit code of a failed operation, because the code for a rejected request implies that nothing changed.
 fn partly(mut failed: Vec<String>, waited: Result<()>) -> Result<()> {
     if failed.is_empty() {
         return waited;

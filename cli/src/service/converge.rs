@@ -1,4 +1,4 @@
-//! Waiting for services to come to what was asked for, and telling how it goes.
+//! Waits for services to converge and displays their progress.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -17,23 +17,24 @@ use crate::error::Result;
 use crate::output::manner::{self, Style};
 use crate::output::progress::{self, Progress};
 
-/// What a command has asked for.
+/// The kind of change that a command is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aim {
-    /// Another spec; others may scale it meanwhile.
+    /// A spec update. Concurrent scaling by other clients does not conflict with it.
     Change,
-    /// So many tasks.
+    /// A change of the replica count.
     Scale,
-    /// What the service was before.
+    /// A rollback to the previous spec.
     Back,
 }
 
-/// Waits until the service is as asked for, and says how it goes. Ctrl-C leaves it to the managers.
+/// Waits for a service to converge and displays its progress. `since` is the state version that includes the change.
+/// Ctrl-C ends the wait, but the managers continue the operation.
 pub async fn wait(client: &mut Client, id: ServiceId, since: u64, aim: Aim, flags: &WaitFlags) -> Result<()> {
     wait_of(client, &[id], since, aim, flags).await
 }
 
-/// The same of several services.
+/// Like [`wait`], for several services.
 pub async fn wait_of(client: &mut Client, ids: &[ServiceId], since: u64, aim: Aim, flags: &WaitFlags) -> Result<()> {
     if ids.is_empty() || !flags.waits() {
         return Ok(());
@@ -54,7 +55,7 @@ pub async fn wait_of(client: &mut Client, ids: &[ServiceId], since: u64, aim: Ai
     Err(unfinished.told(&look, view.services.iter().find_map(|service| obstacle(&view, service))))
 }
 
-/// The same of those services of a stack that are meant, which has been changed.
+/// Like [`wait`], for the services of a changed stack that match a predicate.
 pub async fn wait_of_stack(
     client: &mut Client,
     stack: &str,
@@ -78,7 +79,7 @@ pub async fn wait_of_stack(
     wait_of(client, &ids, since, aim, flags).await
 }
 
-/// `None`: they are as asked for. `view` is what was seen last.
+/// Watches the services until they converge (`None`) or fail. On return, `view` holds the last observed state.
 async fn converge(
     client: &mut Client,
     ids: &[ServiceId],
@@ -117,7 +118,10 @@ async fn converge(
     })
 }
 
-/// When updates had ended that were taken back before: managers may have touched their services since, but have taken none back.
+/// Returns the completion times of rollbacks that finished before this command's change.
+///
+/// The service's version cannot identify them, because the managers may have modified the service since. A rollback
+/// counts as earlier if `events` records no completed rollback of that service.
 fn past(view: &View, notes: &[Note]) -> BTreeMap<ServiceId, Timestamp> {
     let back = UpdateState::RollbackCompleted;
     let is_new = |id: ServiceId| {
@@ -131,14 +135,14 @@ fn past(view: &View, notes: &[Note]) -> BTreeMap<ServiceId, Timestamp> {
     before.map(|(id, update)| (id, update.completed_at)).collect()
 }
 
-/// The cluster's nodes; none while nobody answers.
+/// Returns the cluster's nodes, or an empty list if no manager responds.
 async fn nodes(client: &mut Client) -> Vec<Node> {
     let reply = client.control.get_cluster(GetClusterRequest {}).await;
     let nodes = reply.map(|reply| reply.into_inner().nodes).unwrap_or_default();
     nodes.into_iter().filter_map(|node| node.try_into().ok()).collect()
 }
 
-/// What has happened since.
+/// Returns the audit events after the state version `since`. Retries while no manager responds.
 async fn journal(client: &mut Client, since: u64) -> Result<Vec<Note>> {
     let mut absence = Absence::new(PATIENCE);
     loop {
@@ -162,7 +166,8 @@ async fn read_journal(client: &mut Client, since: u64) -> Result<Vec<Note>, Stat
     Ok(found)
 }
 
-/// What somebody has made of one of the services, if that is no longer what was asked for: who only scales it changes nothing but a number.
+/// Describes an audit event if it supersedes this command's change, because another user removed or changed one of the
+/// services. Scaling alone only supersedes another scale operation.
 fn change(note: &Note, ids: &[ServiceId], aim: Aim) -> Option<String> {
     let is_meant = !note.by.is_empty() && ids.iter().any(|id| id.to_string() == note.id);
     let changed = note.attributes.get("changed").is_some_and(|keys| aim == Aim::Scale || keys != "deploy.replicas");
@@ -174,7 +179,7 @@ fn change(note: &Note, ids: &[ServiceId], aim: Aim) -> Option<String> {
     is_meant.then(|| format!("service {} was {what} by {}", note.name, note.by))
 }
 
-/// What the services have come to is not what this command has asked for, but what others have.
+/// Builds the error for a change that another user superseded before it converged.
 fn overtaken(change: &str, end: Option<Unfinished>) -> Unfinished {
     let fate = match end {
         Some(Unfinished::Failed(reason) | Unfinished::RolledBack(reason) | Unfinished::Ended(reason, _)) => reason,
@@ -183,7 +188,7 @@ fn overtaken(change: &str, end: Option<Unfinished>) -> Unfinished {
     Unfinished::Failed(format!("{change} before this was done: {fate} (see `orca system audit`)"))
 }
 
-/// How many tasks do what they are to do, of how many.
+/// Returns the number of up-to-date tasks that are serving or complete, and the desired number of tasks.
 fn counts(view: &View, service: &Service) -> (usize, usize) {
     let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
     let is_done = |task: &&Task| {
@@ -194,13 +199,15 @@ fn counts(view: &View, service: &Service) -> (usize, usize) {
     (tasks().filter(is_done).count(), all)
 }
 
-/// Why a task of the service does not run yet: no node fits, or others are not ready.
+/// Returns the reason why a task of the service is not running yet, such as no suitable node or a dependency that is
+/// not ready.
 fn obstacle<'a>(view: &'a View, service: &Service) -> Option<&'a str> {
     let mut own = view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
     own.find_map(|task| view.waiting.get(&task.id)).map(String::as_str)
 }
 
-/// Tells how far tasks and services are; of each service only what has changed since.
+/// Displays the progress of tasks and services. Unless lines are redrawn, a service's summary is only printed when it
+/// has changed.
 fn tell(view: &View, progress: &mut Progress, told: &mut BTreeMap<ServiceId, String>) {
     let mut changed = Vec::new();
     for service in &view.services {
@@ -211,7 +218,7 @@ fn tell(view: &View, progress: &mut Progress, told: &mut BTreeMap<ServiceId, Str
         let words = format!("{done} out of {all} {kind}");
         let line = format!("{prefix}: {}: {words}", service.spec.name);
         if manner::style() == Style::Redrawn {
-            // On a terminal the lines of tasks are too short for reasons.
+            // Show the reason on the service's line, because task lines are truncated on a terminal.
             let why = obstacle(view, service).map(|why| format!(": {why}")).unwrap_or_default();
             progress.note(&service.spec.name, format!("{line}{why}"));
         } else if told.get(&service.id) != Some(&words) {
@@ -260,7 +267,7 @@ mod tests {
             (note(web, "ann", "remove", None), Some("service web was removed by ann")),
             (note(web, "ann", "update", Some("deploy.replicas")), None),
             (note(db, "ann", "update", Some("image")), None),
-            // The managers, who take an update back or say how far it is.
+            // Events without a user come from the managers, which roll back updates and report their progress.
             (note(web, "", "update", Some("image")), None),
             (note(web, "", "update", None), None),
         ] {
@@ -287,7 +294,7 @@ mod tests {
             completed_at: Timestamp(7),
             ..UpdateStatus::begin(UpdateState::RollbackCompleted, Timestamp(1))
         };
-        // An allocator has touched it since the change, which has made version 5.
+        // The change produced version 5, and an allocator has modified the service since.
         let meta = Meta { version: 6, ..Meta::default() };
         let mut service = Service::new(id, meta, ServiceSpec::default(), false);
         service.update = Some(update);

@@ -1,4 +1,4 @@
-//! How a task comes along while a command waits for it. Pure.
+//! Tracks the progress of a single task while a command waits for it. Pure.
 
 use std::time::Duration;
 
@@ -6,48 +6,50 @@ use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 
 use super::verdict::Verdict;
 
-/// How long a task without a health check is watched, so that one that ends at once is noticed.
+/// How long a task without a health check must run, so that an immediate exit is detected.
 const STABLE: Duration = Duration::from_secs(1);
-/// A task that has ended so many times in a row is taken for one that will not run,
+/// The number of consecutive exits after which a task is considered to be in a crash loop.
 const ENDS: u32 = 5;
-/// but not before so much time has passed: what it needs may come up a little later than it does.
+/// Minimum time before a crash loop counts as a failure, because the task's dependencies may start slightly later than
+/// the task.
 const LATE: Duration = Duration::from_secs(60);
 
-/// What is asked of a task, and what others know of it.
+/// The criteria and context for evaluating a task.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked<'a> {
-    /// It is to do its work and end: its health says nothing.
+    /// Whether the task is expected to run to completion. Its health is then ignored.
     pub ends: bool,
-    /// How long a task may ail, and must serve after it has ailed.
+    /// How long a task may be failing, and how long it must serve after a failure to count as recovered.
     pub monitor: Duration,
-    /// Until then the managers have watched the service's tasks themselves.
+    /// The time until which the managers monitored the service's tasks themselves.
     pub watched: Timestamp,
-    /// Why it will not start by itself.
+    /// The reason why the task cannot start without intervention, if any.
     pub hopeless: Option<&'a str>,
 }
 
-/// What was seen of a task. Times are those since the command began to wait.
+/// The observed history of a task. Times are relative to the start of the wait.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Course {
-    /// How often its container was run again in all.
+    /// The total restart count of the task's container.
     restarts: u32,
-    /// How often it has ended in a row.
+    /// The number of consecutive exits.
     ends: u32,
-    /// Its health check has failed, and not passed since: it may have been ended and run again for that.
+    /// Whether the health check has failed and not passed since. The container may have been restarted because of that
+    /// failure.
     sick: bool,
-    /// Since when something has been wrong.
+    /// The time at which the task started failing.
     ails: Option<Duration>,
-    /// Since when it has served without a break.
+    /// The time since which the task has been serving without interruption.
     serves: Option<Duration>,
 }
 
 impl Course {
-    /// What happened to the task before is not of interest.
+    /// Starts tracking a task. Restarts that happened earlier are not counted as exits.
     pub fn begin(task: &Task) -> Self {
         Self { restarts: restarts(task), ..Self::default() }
     }
 
-    /// Takes in how the task is now, and judges it.
+    /// Records the current state of the task and returns whether it has converged.
     pub fn look(&mut self, task: &Task, asked: &Asked<'_>, now: Duration) -> Verdict {
         let new = restarts(task).saturating_sub(self.restarts);
         if new > 0 {
@@ -59,7 +61,7 @@ impl Course {
         match status.state {
             TaskState::Rejected | TaskState::Failed => return Verdict::failed(format!("{}: {}", task.name, why(task))),
             TaskState::Complete => return Verdict::Reached,
-            // A user has stopped it.
+            // A task that a user has stopped counts as converged.
             state if task.intent.stopped && state >= TaskState::Ready => return Verdict::Reached,
             _ => {}
         }
@@ -79,7 +81,7 @@ impl Course {
         if until > now { Verdict::Pending(Some(until)) } else { Verdict::failed(format!("{}: {why}", task.name)) }
     }
 
-    /// It serves: a health check or some time says that it will go on doing so.
+    /// Evaluates a task that is serving. It has converged once its health check passes or it has run for long enough.
     fn serve(&mut self, task: &Task, asked: &Asked<'_>, now: Duration) -> Verdict {
         let since = *self.serves.get_or_insert(now);
         let until = since + if self.ails.is_some() { asked.monitor } else { STABLE };
@@ -88,14 +90,14 @@ impl Course {
         if until > now && !is_healthy && !is_known {
             return Verdict::Pending(Some(until));
         }
-        // Of one that is to end, only its end counts.
+        // A task that runs to completion keeps its exit count, because only completing counts as success.
         if !asked.ends {
             (self.ends, self.ails) = (0, None);
         }
         Verdict::Reached
     }
 
-    /// What is wrong with it, and how long that may last before nobody waits any more.
+    /// Returns how long the task's current problem may last before the wait fails, and a description of the problem.
     fn trouble(&self, task: &Task, asked: &Asked<'_>) -> Option<(Duration, String)> {
         if let Some(why) = asked.hopeless {
             return Some((asked.monitor, format!("it cannot start: {why}")));
@@ -104,7 +106,7 @@ impl Course {
             return Some((asked.monitor, "its health check fails".into()));
         }
         let words = format!("{}, {} times in a row; it is still run again", why(task), self.ends);
-        // The managers say when one that is to end has been tried for the last time.
+        // If a run-to-completion task has a restart limit, the managers mark it as failed after the last attempt.
         let has_last = asked.ends && !task.spec.container.restart.is_endless(self.restarts);
         (self.ends >= ENDS && !has_last).then(|| (LATE.max(asked.monitor), words))
     }
@@ -114,7 +116,7 @@ fn restarts(task: &Task) -> u32 {
     task.status.container.as_ref().map_or(0, |container| container.restart_count)
 }
 
-/// Why its last run is over.
+/// Returns the reason why the last run of the task ended.
 fn why(task: &Task) -> String {
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
     task.status.error.clone().unwrap_or_else(|| match code {
@@ -131,7 +133,7 @@ mod tests {
     const ASKED: Asked<'_> =
         Asked { ends: false, monitor: Duration::from_secs(5), watched: Timestamp::NEVER, hopeless: None };
 
-    /// A task whose container is in this phase, with this health, and was run again so many times.
+    /// Returns a task whose container has the given phase, health and restart count.
     fn at(phase: ContainerPhase, health: Health, restart_count: u32) -> Task {
         let mut task = task(1, TaskState::Running, Some(3));
         let container = task.status.container.take().unwrap();
@@ -139,7 +141,8 @@ mod tests {
         task
     }
 
-    /// What is said of these looks, one after the other: `+`, `-`, or when there is more to say.
+    /// Feeds the observations to a tracker and returns one token per result: `+` for converged, `-` for failed, and for
+    /// pending the deadline in seconds or `?`.
     fn course(asked: Asked<'_>, looks: &[(u64, Task)]) -> String {
         let mut course = Course::begin(&looks[0].1);
         let said = looks.iter().map(|(at, task)| match course.look(task, &asked, Duration::from_secs(*at)) {

@@ -1,4 +1,4 @@
-//! `orca service update`: what its flags make of a spec.
+//! Applies the flags of `orca service update` to a service spec.
 
 use std::collections::BTreeMap;
 
@@ -17,91 +17,91 @@ use crate::error::{Error, Result};
 pub struct UpdateArgs {
     #[command(flatten)]
     pub common: Common,
-    /// The command's arguments
+    /// Service command args
     #[arg(long, value_name = "COMMAND", value_parser = values::words, allow_hyphen_values = true)]
     args: Option<Words>,
-    /// Add a capability
+    /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_add: Vec<String>,
-    /// Drop a capability
+    /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Add or replace a config
+    /// Add or update a config file on a service
     #[arg(long, value_name = "CONFIG", value_parser = values::config)]
     config_add: Vec<model::ConfigFile>,
-    /// Remove a config
+    /// Remove a configuration file
     #[arg(long, value_name = "NAME")]
     config_rm: Vec<String>,
-    /// Add a constraint
+    /// Add a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_add: Vec<Constraint>,
-    /// Remove a constraint
+    /// Remove a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<Constraint>,
-    /// Add or change a label of the containers
+    /// Add or update a container label
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     container_label_add: Vec<String>,
-    /// Remove a label of the containers
+    /// Remove a container label by its key
     #[arg(long, value_name = "KEY")]
     container_label_rm: Vec<String>,
-    /// Add a name server
+    /// Add a custom DNS server
     #[arg(long, value_name = "ADDRESS")]
     dns_add: Vec<std::net::IpAddr>,
-    /// Remove a name server
+    /// Remove a custom DNS server
     #[arg(long, value_name = "ADDRESS")]
     dns_rm: Vec<std::net::IpAddr>,
-    /// Add a resolv.conf option
+    /// Add a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_add: Vec<String>,
-    /// Remove a resolv.conf option
+    /// Remove a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
-    /// Add a search domain
+    /// Add a custom DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     dns_search_add: Vec<String>,
-    /// Remove a search domain
+    /// Remove a DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     dns_search_rm: Vec<String>,
-    /// Add or change a variable
+    /// Add or update an environment variable
     #[arg(long, value_name = "KEY[=VALUE]")]
     env_add: Vec<String>,
-    /// Remove a variable
+    /// Remove an environment variable
     #[arg(long, value_name = "KEY")]
     env_rm: Vec<String>,
-    /// Make the containers anew though nothing has changed
+    /// Force update even if no changes require it
     #[arg(long)]
     force: bool,
-    /// Add or change what a node must have left of a kind
+    /// Add or update a generic resource reservation
     #[arg(long, value_name = "KIND=COUNT", value_parser = values::generic)]
     generic_resource_add: Vec<(String, u64)>,
-    /// Remove a kind
+    /// Remove a generic resource reservation
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
-    /// Add a supplementary group
+    /// Add an additional supplementary user group to the container
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Remove a supplementary group
+    /// Remove a previously added supplementary user group from the container
     #[arg(long, value_name = "GROUP")]
     group_rm: Vec<String>,
-    /// Add an entry of /etc/hosts
+    /// Add a custom host-to-IP mapping (host:ip)
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     host_add: Vec<HostEntry>,
-    /// Remove an entry of /etc/hosts
+    /// Remove a custom host-to-IP mapping (host:ip)
     #[arg(long, value_name = "HOST:ADDRESS")]
     host_rm: Vec<String>,
-    /// The image
+    /// Service image tag
     #[arg(long)]
     pub(super) image: Option<String>,
-    /// Add or change a label of the service
+    /// Add or update a service label
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label_add: Vec<String>,
-    /// Remove a label of the service
+    /// Remove a service label by its key
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Add or replace a mount
+    /// Add or update a mount on a service
     #[arg(long, value_name = "MOUNT")]
     mount_add: Vec<String>,
-    /// Remove the mount of a target
+    /// Remove a mount by its target path
     #[arg(long, value_name = "TARGET")]
     mount_rm: Vec<String>,
     /// Add a network
@@ -110,50 +110,50 @@ pub struct UpdateArgs {
     /// Remove a network
     #[arg(long, value_name = "NAME")]
     network_rm: Vec<String>,
-    /// Add a preference
+    /// Add a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = values::preference)]
     placement_pref_add: Vec<model::Attribute>,
-    /// Remove a preference
+    /// Remove a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = values::preference)]
     placement_pref_rm: Vec<model::Attribute>,
-    /// Publish a port
+    /// Add or update a published port
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
-    /// No longer publish a port of the containers
+    /// Remove a published port by its target port
     #[arg(long, value_name = "TARGET[/PROTOCOL]", value_parser = target)]
     publish_rm: Vec<(u16, Protocol)>,
-    /// Make the service what it was before its last change
+    /// Roll back to the previous specification
     #[arg(long = "rollback")]
     pub rollback_to_previous: bool,
-    /// Add or replace a secret
+    /// Add or update a secret on a service
     #[arg(long, value_name = "SECRET", value_parser = values::secret)]
     secret_add: Vec<model::SecretFile>,
     /// Remove a secret
     #[arg(long, value_name = "NAME")]
     secret_rm: Vec<String>,
-    /// Add or change a kernel parameter
+    /// Add or update a sysctl option
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl_add: Vec<String>,
-    /// Remove a kernel parameter
+    /// Remove a sysctl option
     #[arg(long, value_name = "KEY")]
     sysctl_rm: Vec<String>,
-    /// Add or change a resource limit
+    /// Add or update a ulimit option
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     ulimit_add: Vec<(String, Ulimit)>,
-    /// Remove a resource limit
+    /// Remove a ulimit option
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
-    /// The service: its name or id
+    /// Service name or ID
     pub service: String,
 }
 
-/// `80`, `80/udp`, `8080:80`: what counts is the container's.
+/// Parses `80`, `80/udp` or `8080:80` and returns the container port and protocol.
 fn target(value: &str) -> Result<(u16, Protocol), String> {
     let ports = flags::ports(value)?;
     ports.first().map(|port| (port.target, port.protocol)).ok_or_else(|| "expected a port".into())
 }
 
-/// Leaves those that are not named, and adds those that are not there yet.
+/// Removes the items in `removed`, then appends the items of `added` that are not present yet.
 fn edit<T: PartialEq>(items: &mut Vec<T>, removed: &[T], added: impl IntoIterator<Item = T>) {
     items.retain(|item| !removed.contains(item));
     for item in added {
@@ -163,14 +163,15 @@ fn edit<T: PartialEq>(items: &mut Vec<T>, removed: &[T], added: impl IntoIterato
     }
 }
 
-/// The same of pairs.
+/// Removes the keys in `removed`, then inserts or overwrites the entries of `added`.
 fn edit_map<T>(map: &mut BTreeMap<String, T>, removed: &[String], added: impl IntoIterator<Item = (String, T)>) {
     map.retain(|key, _| !removed.contains(key));
     map.extend(added);
 }
 
 impl UpdateArgs {
-    /// Refuses `--rollback` with flags that change the service, as Docker does: what it was says all about it.
+    /// Rejects `--rollback` in combination with flags that change the service, as Docker does. A rollback restores the
+    /// entire previous spec.
     pub fn check(&self) -> Result<()> {
         let (wait, service) = (self.common.wait.clone(), self.service.clone());
         let alone = Self {
@@ -185,7 +186,7 @@ impl UpdateArgs {
         }
     }
 
-    /// The service's spec as these flags want it.
+    /// Returns the spec of `service` with these flags applied.
     pub fn edit(&self, service: &Service) -> Result<ServiceSpec> {
         let mut spec = service.spec.clone();
         spec.mode = self.mode(spec.mode)?;
@@ -278,7 +279,7 @@ impl UpdateArgs {
         edit(&mut container.dns, &self.dns_rm, self.dns_add.iter().copied());
         edit(&mut container.dns_options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
         edit(&mut container.dns_search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
-        // What is added is no longer dropped, and the other way round.
+        // Adding a capability removes it from the drop list, and vice versa.
         edit(&mut container.cap_add, &self.cap_drop, self.cap_add.iter().cloned());
         edit(&mut container.cap_drop, &self.cap_add, self.cap_drop.iter().cloned());
         self.hosts(&mut container.extra_hosts);

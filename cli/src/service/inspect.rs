@@ -17,18 +17,18 @@ use crate::output::format;
 /// Arguments of `orca service inspect`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// json, or a Go template
+    /// Format output using 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// For people
+    /// Print the information in a human friendly format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
-    /// Services: names or ids
+    /// Service names or IDs
     #[arg(required = true)]
     services: Vec<String>,
 }
 
-/// Shows all about services.
+/// Prints detailed information on services.
 pub async fn inspect(host: &Host, args: Args) -> Result<()> {
     format::check(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
@@ -50,12 +50,12 @@ pub async fn inspect(host: &Host, args: Args) -> Result<()> {
     several(failed)
 }
 
-/// Docker's object for the service of a name.
+/// Looks up a service and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     Ok(describe(&super::ask(client, name).await?))
 }
 
-/// Docker's object.
+/// Returns the `inspect` object of a service in Docker's format.
 pub fn describe(service: &Service) -> Json {
     let mut object = json!({
         "ID": service.id.to_string(),
@@ -130,7 +130,7 @@ fn mode(mode: ServiceMode) -> Json {
     }
 }
 
-/// An object of what is there.
+/// Builds a JSON object from `pairs`, omitting values that are `None`, empty or `false`.
 pub fn present(pairs: impl IntoIterator<Item = (&'static str, Option<Json>)>) -> Json {
     let is_empty = |value: &Json| match value {
         Json::Array(items) => items.is_empty(),
@@ -143,7 +143,7 @@ pub fn present(pairs: impl IntoIterator<Item = (&'static str, Option<Json>)>) ->
     Json::Object(some.collect::<Map<String, Json>>())
 }
 
-/// Of a service's tasks.
+/// Returns Docker's `TaskTemplate` object for a service spec.
 pub fn template(spec: &ServiceSpec) -> Json {
     let container = &spec.container;
     let (limits, reservations) = (&container.resources.limits, &container.resources.reservations);
@@ -211,7 +211,7 @@ pub fn template(spec: &ServiceSpec) -> Json {
     ])
 }
 
-/// So many of each kind of things that nodes have.
+/// Returns Docker's `GenericResources` array for the given counts by resource kind.
 pub fn generic(counts: &BTreeMap<String, u64>) -> Json {
     counts.iter().map(|(kind, count)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": count } })).collect()
 }
@@ -288,7 +288,7 @@ fn healthcheck(check: &Healthcheck) -> Json {
     ])
 }
 
-/// A mount as `--mount` asks for it.
+/// Returns Docker's `Mount` object, whose fields correspond to the options of `--mount`.
 pub fn mount(mount: &Mount) -> Json {
     let (kind, source) = match &mount.source {
         MountSource::Volume { name, .. } => ("volume", name.clone().unwrap_or_default()),

@@ -13,16 +13,16 @@ use crate::output::format::{self, Format, Listing};
 use crate::registry::shown;
 use template::Value;
 
-/// How services are listed.
+/// Flags shared by `orca service ls` and `orca stack services`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ListFlags {
-    /// Only some: id=, label=, mode=, name=
+    /// Filter output: id=, label=, mode=, name=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
-    /// Only ids
+    /// Only display IDs
     #[arg(short, long)]
     pub quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     pub format: Option<Format>,
 }
@@ -46,7 +46,7 @@ pub async fn list(host: &Host, args: Args) -> Result<()> {
     print(&mut client, None, &args.flags).await
 }
 
-/// Prints the services of a stack, or of all.
+/// Prints the services of `stack`, or all services if it is `None`.
 pub async fn print(client: &mut Client, stack: Option<String>, flags: &ListFlags) -> Result<()> {
     let filters = Filters::parse(&flags.filter, &["id", "label", "mode", "name"])?;
     filters.only("mode", &["replicated", "global", "replicated-job", "global-job"])?;
@@ -85,7 +85,7 @@ fn row(service: &Service, tasks: &[Task], whole: bool) -> Json {
     })
 }
 
-/// `2/3`, with what limits them, or what of a job is done.
+/// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
 fn replicas(service: &Service, tasks: &[Task]) -> String {
     let own = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
     let running = own().filter(|task| task.status.state == TaskState::Running).count();
@@ -107,7 +107,7 @@ fn replicas(service: &Service, tasks: &[Task]) -> String {
     }
 }
 
-/// `*:8080->80/tcp` of ports that every node answers on.
+/// Formats the PORTS column, such as `*:8080->80/tcp`. Only ingress ports are shown.
 fn ports(service: &Service) -> String {
     let given = if service.endpoint.ports.is_empty() { &service.spec.ports } else { &service.endpoint.ports };
     let shown = given.iter().filter(|port| port.mode == PublishMode::Ingress);

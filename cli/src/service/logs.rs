@@ -1,4 +1,4 @@
-//! `orca service logs`: what the tasks of a service write, each line after its task.
+//! `orca service logs`: prints the logs of a service's tasks, with each line prefixed by its task.
 
 use std::collections::BTreeMap;
 
@@ -20,26 +20,27 @@ use crate::output::table::printable;
 pub struct Args {
     #[command(flatten)]
     flags: LogsFlags,
-    /// Show the labels, variables and tag that belong to each line
+    /// Show extra details provided to logs: labels, environment variables and tag
     #[arg(long)]
     details: bool,
-    /// Do not show ids as names
+    /// Do not map IDs to names in output
     #[arg(long)]
     no_resolve: bool,
-    /// Do not show ids of tasks
+    /// Do not include task IDs in output
     #[arg(long)]
     no_task_ids: bool,
-    /// Whole ids
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Lines as they are, without their tasks
+    /// Do not prefix log lines with their task
     #[arg(long)]
     raw: bool,
-    /// A service, or a task: its name or id
+    /// Name or ID of a service or task
     service: String,
 }
 
-/// Prints the output of a service's tasks, on whichever node they are; with `--follow` also of those that come later, until it is removed.
+/// Prints the logs of a service's tasks from all nodes. With `--follow`, also includes tasks that start later, until
+/// the service is removed.
 pub async fn logs(host: &Host, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let mut client = Client::connect(host).await?;
@@ -63,7 +64,7 @@ pub async fn logs(host: &Host, args: Args) -> Result<()> {
         }
     }
     match shown.request.follow {
-        // What is missing has been told.
+        // Warnings about the incomplete streams have already been printed.
         true if !shown.outputs.is_whole() => Err(Error::Exit(1)),
         _ => {
             shown.failed.sort();
@@ -72,7 +73,7 @@ pub async fn logs(host: &Host, args: Args) -> Result<()> {
     }
 }
 
-/// The service of this name, or the one task of this name or id.
+/// Resolves a name to a service, or else to a single task by name or ID prefix.
 async fn chosen(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
     if let Ok(service) = find(&all(client, None).await?, name) {
         return Ok((service.id, None));
@@ -87,32 +88,32 @@ async fn chosen(client: &mut Client, name: &str) -> Result<(ServiceId, Option<Ta
     }
 }
 
-/// Whose output is shown, and how.
+/// The state of `orca service logs`: the log streams being read and how to print them.
 struct Shown {
     args: Args,
     client: Client,
-    /// This node's id.
+    /// The ID of the node that the CLI is connected to.
     here: String,
     request: LogsRequest,
-    /// The only one that is wanted.
+    /// The only task to show, if the user named a task.
     task: Option<TaskId>,
-    /// Names of nodes.
+    /// Cached node names.
     nodes: BTreeMap<NodeId, String>,
     outputs: Outputs,
-    /// What stands before the lines of each container that is read.
+    /// The line prefix of each log stream, by stream index.
     fronts: Vec<Front>,
-    /// What could not be read, where that is told in the end.
+    /// Errors of incomplete streams, which are reported at the end unless `--follow` is set.
     failed: Vec<String>,
 }
 
 struct Front {
     text: String,
-    /// The task and its node, in words.
+    /// A description of the task and its node, for warnings.
     place: String,
 }
 
 impl Shown {
-    /// Begins to read what is new in a view. Whether more may come.
+    /// Starts reading the logs of containers that are new in `view`. Returns whether more containers may follow.
     async fn see(&mut self, view: &View) -> bool {
         let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| self.task.is_none_or(|id| id == task.id)).collect();
         tasks.sort_by_key(|task| (task.place(), task.meta.created_at));
@@ -132,13 +133,13 @@ impl Shown {
                 node if node == self.here => Ok(self.client.clone()),
                 node => self.client.at(&node),
             };
-            // The id of a node is one.
+            // This cannot fail, because `node` is a valid node ID.
             let Ok(client) = client else { continue };
             let front = self.front(service, task, node).await;
             self.fronts.push(front);
             self.outputs.read(client, LogsRequest { container: id, ..self.request.clone() }, has_ended(task));
         }
-        // Of what begins after the command did every line is new.
+        // `--tail` does not apply to containers that start later, because all of their lines are new.
         self.request.tail = None;
         goes_on
     }
@@ -150,7 +151,7 @@ impl Shown {
             let nodes = reply.into_inner().nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
             self.nodes = nodes.map(|node| (node.id, node.name())).collect();
         }
-        // While no manager answers a node that has just joined has no name.
+        // Fall back to the ID. The name of a new node is unknown while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
         let name = tasks::short_name(service, task);
         let place = format!("{name} on node {host}");
@@ -158,7 +159,8 @@ impl Shown {
         Front { text: printable(&text), place }
     }
 
-    /// Prints lines, each to its own stream; `false`: nobody reads them any more.
+    /// Prints log lines to standard output or standard error, according to their origin. Returns `false` if the output
+    /// has been closed.
     fn show(&mut self, told: Told) -> bool {
         let lines = match told {
             Told::Lines(lines) => lines,
@@ -186,7 +188,8 @@ impl Shown {
     }
 }
 
-/// Docker's `SERVICE.SLOT.TASK@NODE    | `, in which slots with fewer digits than others get room.
+/// Formats Docker's `SERVICE.SLOT.TASK@NODE    | ` prefix. Slot numbers with fewer digits are padded so that the lines
+/// align.
 fn prefix(args: &Args, service: &Service, task: &Task, (name, host): (&str, &str)) -> String {
     let id = match (args.no_task_ids, args.no_trunc) {
         (true, _) => String::new(),

@@ -1,4 +1,4 @@
-//! `orca service`: services by themselves, on the whole cluster.
+//! `orca service`: manages individual services across the cluster.
 
 mod args;
 mod build;
@@ -30,35 +30,36 @@ pub use list::{ListFlags, print};
 pub use tasks::{TaskFlags, short_name, show};
 pub use wait::{WaitFlags, change_failed};
 
-/// What to do with services.
+/// Subcommands of `orca service`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Declare a service
+    /// Create a new service
     Create(Box<args::CreateArgs>),
-    /// Show all about services
+    /// Display detailed information on one or more services
     Inspect(inspect::Args),
-    /// Show what the containers of a service, or of a task, have written
+    /// Fetch the logs of a service or task
     Logs(logs::Args),
     /// List services
     #[command(alias = "list")]
     Ls(list::Args),
-    /// List the tasks of services
+    /// List the tasks of one or more services
     Ps(tasks::Args),
-    /// Move tasks to nodes that have less to do
+    /// Move tasks to less loaded nodes
     Rebalance(rebalance::Args),
-    /// Remove services
+    /// Remove one or more services
     #[command(alias = "remove")]
     Rm(change::RemoveArgs),
-    /// Make a service what it was before its last change
+    /// Revert changes to a service's configuration
     Rollback(change::RollbackArgs),
-    /// Set the number of replicas of services
+    /// Scale one or multiple replicated services
     Scale(change::ScaleArgs),
-    /// Change a service
+    /// Update a service
     Update(Box<edit::UpdateArgs>),
 }
 
 impl Verb {
-    /// How it waits for what it has changed, if it does: its exit code says more than that something went wrong then.
+    /// Returns the wait flags if the subcommand waits for convergence. The exit code of such a command also indicates
+    /// how the wait ended.
     pub fn wait_flags(&self) -> Option<&WaitFlags> {
         match self {
             Self::Create(args) => Some(&args.common.wait),
@@ -71,7 +72,7 @@ impl Verb {
     }
 }
 
-/// Carries a verb out.
+/// Runs an `orca service` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Create(args) => change::create(host, *args).await,
@@ -87,7 +88,7 @@ pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     }
 }
 
-/// All services, in the order of their names.
+/// Returns the services of `stack`, or all services if it is `None`, sorted by name.
 pub async fn all(client: &mut Client, stack: Option<String>) -> Result<Vec<Service>> {
     let services = client.control.list_services(ListServicesRequest { stack }).await?.into_inner().services;
     let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
@@ -96,7 +97,7 @@ pub async fn all(client: &mut Client, stack: Option<String>) -> Result<Vec<Servi
     Ok(services)
 }
 
-/// The service of this name: its name, its id, or the beginning of one.
+/// Finds a service by name, ID or ID prefix.
 pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     let exact = |service: &&Service| service.spec.name == name || service.id.to_string() == name;
     if let Some(service) = services.iter().find(exact) {
@@ -112,13 +113,13 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     }
 }
 
-/// Asks for the services and finds one.
+/// Fetches a service by name, ID or ID prefix.
 async fn ask(client: &mut Client, name: &str) -> Result<Service> {
     let services = all(client, None).await?;
     find(&services, name).cloned()
 }
 
-/// Tells all failures after everything was tried.
+/// Combines the collected error messages into one error. Returns `Ok` if there are none.
 fn several(failed: Vec<String>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { Err(Error::Several(failed.join("\n"))) }
 }

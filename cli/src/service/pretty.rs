@@ -7,7 +7,7 @@ use model::{EndpointMode, PublishMode, Service, ServiceMode, UpdateConfig};
 use crate::clock;
 use crate::output::human;
 
-/// A service for people, in Docker's words.
+/// Formats a service in Docker's human-readable layout.
 pub fn pretty(service: &Service) -> String {
     let spec = &service.spec;
     let mut text = String::new();

@@ -16,14 +16,15 @@ use crate::output::format;
 pub struct Args {
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// Only say what would move, and why
+    /// Only show which tasks would move, and why
     #[arg(long)]
     plan: bool,
-    /// Services: names or ids; none: all
+    /// Service names or IDs (default: all services)
     services: Vec<String>,
 }
 
-/// Moves tasks, one of a service at a time; each new one serves before the one that it replaces ends.
+/// Moves tasks to less loaded nodes, one task per service at a time. Each replacement must be serving before the old
+/// task is stopped.
 pub async fn rebalance(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let known = all(&mut client, None).await?;
@@ -33,7 +34,7 @@ pub async fn rebalance(host: &Host, args: Args) -> Result<()> {
     for found in &moves {
         format::write(&format!("{}: {} -> {} ({})\n", found.task, found.from, found.to, found.reason))?;
     }
-    // Who has named a service wants to know why nothing becomes of it.
+    // If the user named services, report why any of them was skipped.
     let refused: Vec<String> =
         stays.iter().map(|(name, reason)| format!("service {name} is not rebalanced: {reason}")).collect();
     if moves.is_empty() {
@@ -45,7 +46,7 @@ pub async fn rebalance(host: &Host, args: Args) -> Result<()> {
     if refused.is_empty() || args.services.is_empty() { Ok(()) } else { Err(Error::Several(refused.join("\n"))) }
 }
 
-/// Waits until nothing is left to move.
+/// Waits until the services have finished rebalancing.
 async fn settle(client: &mut Client, services: Vec<String>, args: &Args) -> Result<()> {
     let look = format!("orca service ps {}", services.join(" "));
     let settled = async {

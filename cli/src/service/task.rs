@@ -1,4 +1,4 @@
-//! A task as `orca inspect` shows it.
+//! The output of `orca inspect` for a task.
 
 use api::control::ListTasksRequest;
 use model::{ContainerStatus, ServiceSpec, Task};
@@ -8,14 +8,15 @@ use super::inspect::template;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
-/// Docker's object for the task of a name.
+/// Looks up a task and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
     let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
     choose(&tasks?, name).map(describe)
 }
 
-/// The task of this id, else the newest whose container has this name, else the one whose id begins so.
+/// Finds a task by ID, by container name or by ID prefix, in that order. Among tasks with the same name, prefers the
+/// newest live one.
 fn choose<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
     let named =
         || tasks.iter().filter(|task| task.name == name).max_by_key(|task| (task.is_live(), task.meta.created_at));
@@ -57,7 +58,7 @@ fn describe(task: &Task) -> Json {
         "Spec": template(&ServiceSpec { container, network, ..ServiceSpec::default() }),
         "ServiceID": task.service.to_string(),
     });
-    // A task that is its node's has no slot.
+    // A task of a global service is pinned to its node and has no slot.
     if task.bound.is_none() {
         object["Slot"] = json!(task.slot);
     }

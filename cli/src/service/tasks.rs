@@ -16,22 +16,22 @@ use crate::node::task_row;
 use crate::output::format::{self, Format, Listing};
 use template::Value;
 
-/// How tasks are listed.
+/// Flags shared by `orca service ps` and `orca stack ps`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TaskFlags {
-    /// Only some: desired-state=running|shutdown|accepted, id=, name=, node=
+    /// Filter output: desired-state=running|shutdown|accepted, id=, name=, node=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
-    /// Do not show ids as names
+    /// Do not map IDs to names
     #[arg(long)]
     pub no_resolve: bool,
-    /// Whole ids and errors
+    /// Do not truncate output
     #[arg(long)]
     pub no_trunc: bool,
-    /// Only ids
+    /// Only display task IDs
     #[arg(short, long)]
     pub quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     pub format: Option<Format>,
 }
@@ -41,7 +41,7 @@ pub struct TaskFlags {
 pub struct Args {
     #[command(flatten)]
     flags: TaskFlags,
-    /// Services: names or ids
+    /// Service names or IDs
     #[arg(required = true)]
     services: Vec<String>,
 }
@@ -52,7 +52,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
 };
 
-/// Lists the tasks of services.
+/// Lists the tasks of the given services.
 pub async fn list(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let services = all(&mut client, None).await?;
@@ -69,7 +69,7 @@ pub async fn list(host: &Host, args: Args) -> Result<()> {
     several(failed)
 }
 
-/// Shows the tasks of these services, each with its history.
+/// Prints the tasks of `services`. Each task is followed by the earlier tasks of its slot.
 pub async fn show(client: &mut Client, services: &[Service], flags: &TaskFlags) -> Result<()> {
     let filters = Filters::parse(&flags.filter, &["desired-state", "id", "name", "node"])?;
     filters.only("desired-state", &["running", "shutdown", "accepted"])?;
@@ -103,7 +103,7 @@ pub async fn show(client: &mut Client, services: &[Service], flags: &TaskFlags) 
     let tasks = tasks?;
     let mut shown: Vec<&Task> = tasks.iter().filter(fits).collect();
     let newest_first = |task: &Task| (!task.is_live(), std::cmp::Reverse(task.meta.created_at), task.id);
-    // By the number of the slot: 2 comes before 10.
+    // Sort by slot number rather than by task name, so that 2 comes before 10.
     let service_name = |task: &Task| {
         let service = services.iter().find(|service| service.id == task.service);
         service.map(|service| format::natural(&service.spec.name))
@@ -128,7 +128,7 @@ pub async fn show(client: &mut Client, services: &[Service], flags: &TaskFlags) 
     LISTING.print(&format, &rows)
 }
 
-/// Docker's name of a task: the service's, and its slot or node.
+/// Returns Docker's name for a task: the service name followed by the slot number or node ID.
 pub fn short_name(service: &Service, task: &Task) -> String {
     match (service.spec.rolls(), task.bound) {
         (false, _) => task.name.clone(),

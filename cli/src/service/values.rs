@@ -1,4 +1,4 @@
-//! The values of flags that describe a service. All pure.
+//! Parsers for the values of service flags. Pure.
 
 use model::{
     AttachmentSpec, ConfigFile, FileTarget, NetworkMode, PortSpec, Protocol, PublishMode, RestartCondition, SecretFile,
@@ -7,7 +7,7 @@ use model::{
 
 use crate::container::flags;
 
-/// `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
+/// Parses `--publish`: `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
 pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
     if !value.contains('=') {
         let ports = flags::ports(value)?;
@@ -47,7 +47,7 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
     Ok(vec![PortSpec { published, target, protocol, mode, ..PortSpec::default() }])
 }
 
-/// `NAME`, or `name=NAME,alias=ALIAS`.
+/// Parses `--network`: `NAME`, or `name=NAME,alias=ALIAS`.
 pub fn network(value: &str) -> Result<AttachmentSpec, String> {
     if !value.contains('=') {
         return Ok(AttachmentSpec { network: value.to_owned(), ..AttachmentSpec::default() });
@@ -63,7 +63,8 @@ pub fn network(value: &str) -> Result<AttachmentSpec, String> {
     if attachment.network.is_empty() { Err("say which network: name=NAME".into()) } else { Ok(attachment) }
 }
 
-/// All networks of a service; without one its containers reach the outside, and no other containers.
+/// Combines the network attachments of a service into a network mode. Without any, its containers have external
+/// connectivity but cannot reach other containers.
 pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, String> {
     let alone = |name: &str| attachments.iter().any(|attachment| attachment.network == name);
     match attachments.len() {
@@ -75,7 +76,7 @@ pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, String>
     }
 }
 
-/// `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0444`; a relative path is below `base`.
+/// Parses `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0444`. A relative target is resolved against `base`.
 fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
     let mut source = String::new();
     let mut file = FileTarget { path: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
@@ -108,19 +109,19 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
     Ok((source, file))
 }
 
-/// `--secret`: a file below `/run/secrets`.
+/// Parses `--secret`. The target is relative to `/run/secrets`.
 pub fn secret(value: &str) -> Result<SecretFile, String> {
     let (secret, file) = file(value, "/run/secrets/")?;
     Ok(SecretFile { secret, id: None, template: false, file })
 }
 
-/// `--config`: a file at the container's root.
+/// Parses `--config`. The target is relative to the container's root directory.
 pub fn config(value: &str) -> Result<ConfigFile, String> {
     let (config, file) = file(value, "/")?;
     Ok(ConfigFile { config, id: None, template: false, file })
 }
 
-/// `KIND=COUNT`.
+/// Parses a generic resource reservation: `KIND=COUNT`.
 pub fn generic(value: &str) -> Result<(String, u64), String> {
     let (kind, count) = value.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
@@ -129,13 +130,13 @@ pub fn generic(value: &str) -> Result<(String, u64), String> {
     }
 }
 
-/// `spread=node.labels.rack`.
+/// Parses a placement preference such as `spread=node.labels.rack`.
 pub fn preference(value: &str) -> Result<model::Attribute, String> {
     let over = value.strip_prefix("spread=").ok_or("expected spread=node.labels.KEY")?;
     over.parse().map_err(|error: model::PlacementError| error.to_string())
 }
 
-/// `none`, `on-failure`, `any`.
+/// Parses a restart condition: `none`, `on-failure` or `any`.
 pub fn condition(value: &str) -> Result<RestartCondition, String> {
     match value {
         "none" => Ok(RestartCondition::No),
@@ -145,7 +146,7 @@ pub fn condition(value: &str) -> Result<RestartCondition, String> {
     }
 }
 
-/// A share from 0 to 1, in millionths.
+/// Parses a ratio from 0 to 1 and returns it in millionths.
 pub fn ratio(value: &str) -> Result<u32, String> {
     match value.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok((ratio * 1e6).round() as u32),
@@ -153,12 +154,12 @@ pub fn ratio(value: &str) -> Result<u32, String> {
     }
 }
 
-/// A command in one text, as a shell would read it; empty: none.
+/// Splits a command line into arguments as a shell would. An empty string gives no arguments.
 pub fn words(value: &str) -> Result<Vec<String>, String> {
     compose_spec::shell_words(value)
 }
 
-/// `--mode` with `--replicas` and `--max-concurrent`.
+/// Builds the service mode from `--mode`, `--replicas` and `--max-concurrent`.
 pub fn mode(word: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Result<ServiceMode, String> {
     let mode = match word {
         "replicated" => ServiceMode::Replicated { replicas: replicas.unwrap_or(1) },

@@ -1,4 +1,4 @@
-//! Whether services have come to what was asked for. Pure.
+//! Decides whether services have converged to their desired state. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,24 +9,24 @@ use super::course::{Asked, Course};
 use super::wait::Unfinished;
 use crate::compose::View;
 
-/// What is said of services.
+/// The convergence status of a task or a set of services.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every task does what it is to do.
+    /// Every task is in its desired state.
     Reached,
-    /// Not yet. If nothing changes there is more to say at this time, if any.
+    /// Not converged yet. Holds the time at which to evaluate again even if nothing changes, if there is one.
     Pending(Option<Duration>),
-    /// They will not come to it by themselves.
+    /// The services will not converge without intervention.
     Over(Unfinished),
 }
 
 impl Verdict {
-    /// They will not, for this reason.
+    /// Returns a failed status with the given reason.
     pub fn failed(reason: String) -> Self {
         Self::Over(Unfinished::Failed(reason))
     }
 
-    /// That of both: the worse one counts.
+    /// Combines two statuses. The worse one wins.
     fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Pending(one), Self::Pending(other)) => Self::Pending(one.into_iter().chain(other).min()),
@@ -39,44 +39,44 @@ impl Verdict {
         match self {
             Self::Reached => 0,
             Self::Pending(_) => 1,
-            // A job that fails is why others do not go on.
+            // A failed job ranks highest, because it is the reason why its dependents do not start.
             Self::Over(Unfinished::Ended(..)) => 3,
             Self::Over(_) => 2,
         }
     }
 }
 
-/// What was asked for, and what was seen since. Times are those since the command began to wait.
+/// Tracks the convergence of services across successive views. Times are relative to the start of the wait.
 #[derive(Debug)]
 pub struct Judge {
-    /// The version of the state that it made.
+    /// The state version that includes the command's change.
     since: u64,
-    /// The services are to become what they were.
+    /// Whether the command requested a rollback.
     back: bool,
     courses: BTreeMap<TaskId, Course>,
-    /// Why managers have taken updates back.
+    /// The reasons for which the managers rolled updates back.
     reasons: BTreeMap<ServiceId, String>,
-    /// When updates had ended that this command found so.
+    /// The completion times of updates that are known to have finished and do not count as a failure of this change.
     before: BTreeMap<ServiceId, Timestamp>,
-    /// Global services that no node is to have.
+    /// Global services for which no node is eligible.
     nowhere: BTreeSet<ServiceId>,
 }
 
 impl Judge {
-    /// Has seen nothing yet.
+    /// Creates a tracker for the change in state version `since`.
     pub fn new(since: u64, back: bool) -> Self {
         let (courses, reasons, before, nowhere) = Default::default();
         Self { since, back, courses, reasons, before, nowhere }
     }
 
-    /// Updates of services that were over before, and when: they say nothing of what is asked for now.
+    /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
     pub fn knowing(self, before: BTreeMap<ServiceId, Timestamp>) -> Self {
         Self { before, ..self }
     }
 
-    /// Global services that none of these nodes is to have: all of their tasks are there.
+    /// Records the global services for which none of `nodes` is eligible. Such a service has converged with zero tasks.
     pub fn among(self, services: &[Service], nodes: &[Node]) -> Self {
-        // Of one that has yet to say what it is nobody knows.
+        // A node that has not reported its description yet may turn out to be eligible.
         let may_have = |service: &Service, node: &Node| {
             let fits = || service.spec.placement.unmet(node).is_none();
             node.state == NodeState::Unknown || node.spec.availability == Availability::Active && fits()
@@ -87,13 +87,13 @@ impl Judge {
         Self { nowhere: services.iter().filter(is_nowhere).map(|service| service.id).collect(), ..self }
     }
 
-    /// The least tasks of a service.
+    /// Returns the minimum number of tasks that a converged service has.
     fn least(&self, service: &Service) -> usize {
         let of_nodes = usize::from(!self.nowhere.contains(&service.id));
         service.spec.mode.slots().map_or(of_nodes, |slots| slots as usize)
     }
 
-    /// Judges these services.
+    /// Evaluates the services `ids` in `view` and returns their combined status.
     pub fn judge(&mut self, view: &View, ids: &[ServiceId], now: Duration) -> Verdict {
         if view.version < self.since {
             return Verdict::Pending(None);
@@ -117,7 +117,8 @@ impl Judge {
         }
     }
 
-    /// What an update says that goes on, or has not ended as it was to.
+    /// Returns the status that follows from an update that is in progress, paused or rolled back. Returns `None` if the
+    /// tasks decide the status.
     fn update(&mut self, service: &Service) -> Option<Verdict> {
         let update = service.update.as_ref()?;
         let name = &service.spec.name;
@@ -131,7 +132,7 @@ impl Judge {
             UpdateState::Paused | UpdateState::RollbackPaused => {
                 Some(Verdict::failed(format!("service {name}: {}", update.message)))
             }
-            // One that was over before says nothing of what is asked for now.
+            // A rollback that finished before this change is not a failure of this change.
             UpdateState::RollbackCompleted
                 if !self.back
                     && service.meta.version > self.since
@@ -200,7 +201,7 @@ pub mod tests {
         Service::new(ID, Meta::default(), spec, false)
     }
 
-    /// A task of `web`.
+    /// Returns a task of the service `web`.
     pub fn task(slot: u32, state: TaskState, code: Option<i32>) -> Task {
         use model::{ContainerId, ContainerPhase, ContainerStatus, Health, RunIntent, TaskSpec, TaskStatus};
         let container = ContainerStatus {
@@ -236,7 +237,7 @@ pub mod tests {
         }
     }
 
-    /// What is said of it after some time in which nothing has changed.
+    /// Returns the status of a service after two seconds without changes.
     fn verdict(service: Service, tasks: Vec<Task>, back: bool) -> Verdict {
         let view = View { services: vec![service], tasks, version: 5, ..View::default() };
         let mut judge = Judge::new(5, back);

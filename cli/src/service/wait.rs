@@ -1,4 +1,5 @@
-//! How a command waits for what it has changed, and what it ends with. The managers go on in any case.
+//! Flags and exit codes for commands that wait for convergence. The managers continue the operation however the wait
+//! ends.
 
 use std::time::Duration;
 
@@ -9,54 +10,56 @@ use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::output::manner::{self, Kind};
 
-/// Exit code for services that have not come to what was asked for, and will not by themselves.
+/// Exit code for services that have not converged and will not without intervention.
 const FAILED: u8 = 122;
-/// Exit code for an update that has failed and was taken back.
+/// Exit code for an update that failed and was rolled back.
 const ROLLED_BACK: u8 = 123;
-/// Exit code for a wait that took too long, as timeout(1) has it, or that nobody answers any more: what was begun goes on.
+/// Exit code for a wait that timed out, as in timeout(1), or that lost contact with the managers. The operation
+/// continues.
 const TIMED_OUT: u8 = 124;
-/// Exit code for a wait that Ctrl-C ended: 128 + SIGINT.
+/// Exit code for a wait that was interrupted by Ctrl-C: 128 + SIGINT.
 const INTERRUPTED: u8 = 130;
 
-/// What came of a request that nobody answers, for programs.
+/// The `outcome` in JSON output for a request that received no response.
 const UNANSWERED: &str = "unanswered";
 
-/// Flags of commands that wait.
+/// Flags of commands that wait for convergence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct WaitFlags {
-    /// Do not wait for the services to converge
+    /// Exit immediately instead of waiting for the services to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     detach: Option<bool>,
-    /// Do not show progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// How progress is shown: auto, tty, plain, json or quiet
+    /// Set type of progress output: auto, tty, plain, json or quiet
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true)]
     progress: Option<Kind>,
-    /// Wait no longer than this; what was begun goes on
+    /// Maximum time to wait; the operation continues in the background afterwards
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     timeout: Option<Duration>,
 }
 
 impl WaitFlags {
-    /// Makes the command's progress look as asked for.
+    /// Applies `--progress` to the output options of this command.
     pub fn choose(&self) {
         if let Some(kind) = self.progress {
             manner::choose(kind);
         }
     }
 
-    /// Whether to wait.
+    /// Returns whether the command should wait for convergence.
     pub fn waits(&self) -> bool {
         self.detach != Some(true)
     }
 
-    /// Whether to show how it goes.
+    /// Returns whether the command should display progress.
     pub fn shows(&self) -> bool {
         !self.quiet
     }
 
-    /// Waits for this end, for as long as the flags and the user want to. `None`: all is as asked for.
+    /// Runs the given future until it completes, `--timeout` expires or the user presses Ctrl-C. Returns `None` on
+    /// success.
     pub async fn until(&self, end: impl Future<Output = Result<Option<Unfinished>>>) -> Option<Unfinished> {
         let limit = tokio::time::sleep(self.timeout.unwrap_or(Duration::MAX / 4));
         tokio::select! {
@@ -67,7 +70,8 @@ impl WaitFlags {
     }
 }
 
-/// Why a change has failed. One that nobody has answered may have been made all the same: who says that it was refused could be wrong.
+/// Converts the status of a failed change request into an error. A request without a response may still have been
+/// applied, so it is not reported as rejected.
 pub fn change_failed(status: Status) -> Error {
     if !absence::passes(&status) {
         return status.into();
@@ -76,25 +80,26 @@ pub fn change_failed(status: Status) -> Error {
     Error::Unfinished { reason, code: TIMED_OUT, outcome: UNANSWERED }
 }
 
-/// Why a wait ended before services were as asked for.
+/// The reason why a wait ended before the services converged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unfinished {
-    /// They will not come to it by themselves, for this reason.
+    /// The services will not converge without intervention, for the given reason.
     Failed(String),
-    /// What they were is what they are again.
+    /// The update failed and was rolled back.
     RolledBack(String),
-    /// A job has failed, with its container's code.
+    /// A job failed. Holds the message and the exit code of its container.
     Ended(String, u8),
-    /// It took longer than this.
+    /// The wait exceeded the given timeout.
     TimedOut(Duration),
-    /// The user wants to wait no more.
+    /// The user pressed Ctrl-C.
     Interrupted,
-    /// The managers tell no more of them, for this reason.
+    /// The managers stopped reporting on the services, for the given reason.
     Lost(String),
 }
 
 impl Unfinished {
-    /// In words. `look` is the command that tells more, `obstacle` what the services still wait for, if that is known.
+    /// Converts this into a CLI error with a message and an exit code. `status_command` is a command that shows the
+    /// progress. `pending_reason` is the reason why the services are still waiting, if known.
     pub fn told(self, look: &str, obstacle: Option<&str>) -> Error {
         let look = format!("`{look}` shows how far it is");
         let (reason, code, outcome) = match self {

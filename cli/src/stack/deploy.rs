@@ -17,43 +17,45 @@ use crate::service;
 /// Arguments of `orca stack deploy`.
 #[derive(Debug, clap::Args)]
 pub struct DeployArgs {
-    /// Compose file, later ones over earlier ones; - for standard input
+    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     #[command(flatten)]
     pub wait: service::WaitFlags,
-    /// Remove services that the file no longer has
+    /// Prune services that are no longer referenced
     #[arg(long)]
     prune: bool,
-    /// When images get the digests that their names mean now: always, changed, never
+    /// Query the registry to resolve image digests: always, changed, never
     #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
     resolve_image: ResolveImage,
-    /// Pull images here with your logins that no node has; the nodes that are to run them fetch them from here
+    /// Pull images that no node has to this node with your registry credentials; other nodes then fetch them from this
+    /// node
     #[arg(long)]
     with_registry_auth: bool,
     /// Use remote Compose files without asking for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// The stack's name
+    /// Name of the stack
     stack: String,
 }
 
 /// Arguments of `orca stack config`.
 #[derive(Debug, clap::Args)]
 pub struct ConfigArgs {
-    /// Compose file, later ones over earlier ones; - for standard input
+    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
-    /// Leave variables as they are
+    /// Skip interpolation and output only merged config
     #[arg(long)]
     skip_interpolation: bool,
 }
 
-/// So often a container is run again whose end others wait for, with half a minute of waits in all: what it needs may come up a little later
-/// than it does. After that the release has failed.
+/// Maximum number of restarts of a service that others wait for with `service_completed_successfully`. The delays add
+/// up to about 30 seconds, which gives its own dependencies time to start. After that, the release fails.
 const RETRIES: u64 = 8;
 
-/// What makes a stack what its files say. Managers and registries decide what its image tags mean.
+/// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
+/// managers and registries.
 pub async fn declare(
     client: &mut Client,
     files: &ProjectArgs,
@@ -68,7 +70,8 @@ pub async fn declare(
     let ends: BTreeSet<String> = dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
-        // As in Swarm, tasks of a stack are kept running unless its file says how, or others wait for their end.
+        // As in Swarm, the tasks of a stack are always restarted by default. Jobs and services whose completion others
+        // wait for are only restarted on failure.
         if service.step_of.is_none() && !loaded.says_restart(service.key()) {
             let is_awaited = ends.contains(service.key());
             service.container.restart.condition = match service.mode.is_job() || is_awaited {
@@ -78,7 +81,7 @@ pub async fn declare(
             service.container.restart.max_attempts = is_awaited.then_some(RETRIES);
         }
     }
-    // As `network create -d overlay` makes them.
+    // Networks default to the overlay driver, as with `network create -d overlay`.
     for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_link()) {
         network.driver = "overlay".into();
     }
@@ -95,7 +98,7 @@ pub async fn declare(
     })
 }
 
-/// Declares the stack, and waits until it runs.
+/// Deploys a stack and waits for it to converge.
 pub async fn deploy(host: &Host, args: DeployArgs) -> Result<()> {
     if args.with_registry_auth && args.resolve_image == ResolveImage::Never {
         return Err(Error::Unsupported {
@@ -124,7 +127,7 @@ pub async fn deploy(host: &Host, args: DeployArgs) -> Result<()> {
     service::wait_of_stack(&mut client, &args.stack, is_declared, reply.version, aim, &args.wait).await
 }
 
-/// Shows the file as it is after everything in it was worked out.
+/// Prints the Compose configuration after merging and interpolation.
 pub fn config(args: ConfigArgs) -> Result<()> {
     format::write(&canonical(args.compose_file, args.skip_interpolation)?)
 }

@@ -1,4 +1,4 @@
-//! `orca stack`: a Compose file on the whole cluster.
+//! `orca stack`: deploys Compose files to the cluster.
 
 mod deploy;
 mod releases;
@@ -17,32 +17,32 @@ use crate::service::{self, ListFlags, TaskFlags, WaitFlags};
 pub use deploy::declare;
 use template::Value;
 
-/// What to do with stacks.
+/// Subcommands of `orca stack`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Show the file as it would be deployed
+    /// Output the final config file, after doing merges and interpolations
     Config(deploy::ConfigArgs),
-    /// Run the services of a Compose file on the cluster's nodes
+    /// Deploy a new stack or update an existing stack
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
-    /// List what a stack was, the newest release first
+    /// List the releases of a stack, newest first
     History(releases::HistoryArgs),
     /// List stacks
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// List the tasks of a stack
+    /// List the tasks in the stack
     Ps(PsArgs),
-    /// Remove stacks
+    /// Remove one or more stacks
     #[command(alias = "down", alias = "remove")]
     Rm(RemoveArgs),
-    /// Make a stack what it was in an earlier release
+    /// Roll back a stack to an earlier release
     Rollback(releases::RollbackArgs),
-    /// List the services of a stack
+    /// List the services in the stack
     Services(ServicesArgs),
 }
 
 impl Verb {
-    /// How it waits for what it has changed, if it does.
+    /// Returns the wait flags if the subcommand waits for convergence.
     pub fn wait_flags(&self) -> Option<&WaitFlags> {
         match self {
             Self::Deploy(args) => Some(&args.wait),
@@ -55,7 +55,7 @@ impl Verb {
 /// Arguments of `orca stack ls`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
@@ -65,7 +65,7 @@ pub struct ListArgs {
 pub struct PsArgs {
     #[command(flatten)]
     flags: TaskFlags,
-    /// The stack's name
+    /// Name of the stack
     stack: String,
 }
 
@@ -74,22 +74,22 @@ pub struct PsArgs {
 pub struct ServicesArgs {
     #[command(flatten)]
     flags: ListFlags,
-    /// The stack's name
+    /// Name of the stack
     stack: String,
 }
 
 /// Arguments of `orca stack rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// Do not wait until the services are gone
+    /// Do not wait for stack removal
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     detach: Option<bool>,
-    /// Names of stacks
+    /// Names of the stacks
     #[arg(required = true)]
     stacks: Vec<String>,
 }
 
-/// Carries a verb out.
+/// Runs an `orca stack` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Config(args) => deploy::config(args),
@@ -111,7 +111,7 @@ pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     }
 }
 
-/// The services of a stack; one that has none is not there.
+/// Returns the services of a stack. A stack without services is reported as not found.
 async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
     let services = service::all(client, Some(stack.to_owned())).await?;
     match services.is_empty() {
@@ -127,7 +127,7 @@ async fn list(host: &Host, args: ListArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
     for service in service::all(&mut client, None).await? {
-        // A project that `up` brought up on a node is none.
+        // Skip Compose projects that were started with `orca up`, because they are not stacks.
         if let Some(member) = service.spec.stack.as_ref().filter(|_| service.spec.rolls()) {
             *stacks.entry(member.stack.clone()).or_default() += 1;
         }

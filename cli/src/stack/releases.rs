@@ -16,10 +16,10 @@ use template::Value;
 /// Arguments of `orca stack history`.
 #[derive(Debug, clap::Args)]
 pub struct HistoryArgs {
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
-    /// The stack's name
+    /// Name of the stack
     stack: String,
 }
 
@@ -28,9 +28,9 @@ pub struct HistoryArgs {
 pub struct RollbackArgs {
     #[command(flatten)]
     pub wait: service::WaitFlags,
-    /// The stack's name
+    /// Name of the stack
     stack: String,
-    /// The release, as `orca stack history` has it; else the newest before the present one that had converged
+    /// Release number from `orca stack history` (default: the latest earlier release that converged)
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     release: Option<u64>,
 }
@@ -41,7 +41,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[],
 };
 
-/// Lists what the stack was, the newest release first.
+/// Lists the releases of a stack, newest first.
 pub async fn history(host: &Host, args: HistoryArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = ListReleasesRequest { stack: args.stack.clone() };
@@ -78,14 +78,14 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
     Value::row(&row, Default::default())
 }
 
-/// Makes the stack what it was, and waits for it.
+/// Rolls a stack back to an earlier release and waits for it to converge.
 pub async fn rollback(host: &Host, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
     format::write(&format!("{} is what it was in release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing;
-    // Where it is an update as any other, a rollback that completes means that it has failed.
+    // If the managers perform this as an ordinary update, a completed rollback means that the update failed.
     let aim = if reply.turned_back { service::Aim::Back } else { service::Aim::Change };
     service::wait_of_stack(&mut client, &args.stack, is_present, reply.version, aim, &args.wait).await
 }

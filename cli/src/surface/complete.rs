@@ -1,5 +1,6 @@
-//! What a shell asks while somebody types. `orca __complete WORD…` prints what the last word may become, a line each with a tab and its
-//! meaning, and `:4` at the end, or `:0` where it may be a file: so Docker's command line answers to its own scripts, which this serves too.
+//! Dynamic shell completion. `orca __complete WORD…` prints the candidates for the last word, one per line, each
+//! followed by a tab and a description. The final line is `:4`, or `:0` if file names are candidates too. This is the
+//! Docker CLI's protocol, so Docker's completion scripts also work.
 
 use std::ffi::OsString;
 use std::process::{Command as Process, ExitCode, Stdio};
@@ -11,21 +12,21 @@ use clap::{Arg, Command};
 use super::{find, has_long, has_short, takes_value, words_of_flag};
 use crate::output::format;
 
-/// How long somebody who types waits for names.
+/// How long to wait for the list of object names.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a word may become.
+/// The completion candidates for a word.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Wanted {
-    /// Words, each with what it means.
+    /// Fixed candidates, each with a description.
     words: Vec<(String, String)>,
-    /// What to run `orca` with for more, a line each.
+    /// Arguments for an `orca` command that prints more candidates, one per line. Empty if there is no such command.
     names: Vec<String>,
-    /// Whether it may be a file.
+    /// Whether file names are candidates.
     files: bool,
 }
 
-/// Answers for these words, of which the last is being typed.
+/// Prints the completions for a command line whose last word is being typed.
 pub fn main(words: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     let mut root = crate::commands::plain();
@@ -38,12 +39,12 @@ pub fn main(words: impl Iterator<Item = OsString>) -> ExitCode {
     let typed = value_part(last).unwrap_or(last);
     found.retain(|(word, _)| word.starts_with(typed) && !before.contains(word));
     let lines: String = found.iter().map(|(word, meaning)| format!("{word}\t{meaning}\n")).collect();
-    // Nobody may be reading.
+    // Write errors are ignored, because the output may be a closed pipe.
     let _ = format::write(&format!("{lines}:{}\n", if files { 0 } else { 4 }));
     ExitCode::SUCCESS
 }
 
-/// What this program prints; nothing if it takes too long.
+/// Runs `orca` with `args` and returns its output lines. Returns nothing on failure or timeout.
 fn listed(args: &[String]) -> Vec<String> {
     let Ok(program) = std::env::current_exe() else { return Vec::new() };
     let mut process = Process::new(program);
@@ -55,19 +56,19 @@ fn listed(args: &[String]) -> Vec<String> {
     text.lines().filter(|line| !line.contains("<none>")).map(str::to_owned).collect()
 }
 
-/// The value in `--flag=value`.
+/// Returns the value part of `--flag=value`.
 fn value_part(word: &str) -> Option<&str> {
     word.strip_prefix("--")?.split_once('=').map(|(_, value)| value)
 }
 
-/// Where the words before the last one lead.
+/// The parse state after all words except the one being completed.
 struct Typed<'a> {
     command: &'a Command,
-    /// The commands' names, each with the flags that stand before the next one.
+    /// The subcommand names, each with the flags that precede the next subcommand.
     path: Vec<(&'a str, Vec<String>)>,
-    /// How many arguments there are that are no flags.
+    /// The number of positional arguments so far.
     place: usize,
-    /// Whether no flag may follow.
+    /// Whether flag parsing has ended.
     ended: bool,
 }
 
@@ -112,7 +113,7 @@ fn wanted(root: &Command, words: &[String]) -> Wanted {
     Wanted { words: flags.collect(), ..Wanted::default() }
 }
 
-/// The flag that a word names, the last one of `-it`.
+/// Returns the flag that `word` names, if it can take a value. For a group such as `-it`, this is the last flag.
 fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let arg = match word.strip_prefix("--") {
         Some(long) => find(command, |arg| has_long(arg, long.split('=').next().unwrap_or(long))),
@@ -126,7 +127,7 @@ fn meaning(help: Option<&clap::builder::StyledStr>) -> String {
 }
 
 impl Typed<'_> {
-    /// The argument that is due.
+    /// Returns the next expected positional argument.
     fn argument(&self) -> Option<&Arg> {
         let mut all = self.command.get_positionals();
         let last =
@@ -134,7 +135,8 @@ impl Typed<'_> {
         all.nth(self.place).or(last)
     }
 
-    /// Whether the words are those of a program now, behind an image or a container.
+    /// Returns whether the remaining words are the command to run in a container, which follows the image or container
+    /// name.
     fn is_command_line(&self) -> bool {
         self.place > 0 && self.argument().is_some_and(Arg::is_trailing_var_arg_set)
     }
@@ -152,12 +154,12 @@ impl Typed<'_> {
         Wanted { files: names.is_empty() && is_file, names, ..Wanted::default() }
     }
 
-    /// The command line that lists what an argument of this name may be.
+    /// Returns the `orca` arguments that list the possible values of an argument with the value name `name`.
     fn names(&self, name: &str, positional: bool) -> Option<Vec<String>> {
         let path: Vec<&str> = self.path.iter().map(|(name, _)| *name).collect();
         let (noun, verb) = (*path.get(1)?, *path.last()?);
         let in_compose = ["compose", "up", "down"].contains(&noun);
-        // What is made has a new name.
+        // The name of a new object cannot be completed.
         let is_new = positional && (verb == "create" || verb == "rename" && self.place > 0) && name != "IMAGE";
         let list: &[&str] = match name.split(['=', ':', '[', '|']).next()?.trim_end_matches('S') {
             _ if is_new => return None,
@@ -181,7 +183,7 @@ impl Typed<'_> {
             "NAME" if noun == "context" => &["context", "ls", "--format", "{{.Name}}"],
             _ => return None,
         };
-        // The same daemon, and the same files of Compose.
+        // Pass on the global flags and the Compose flags, so that the same daemon and Compose files are used.
         let mut all = self.path.first()?.1.clone();
         if in_compose {
             all.push("compose".to_owned());

@@ -1,11 +1,12 @@
-//! Flags that Orca takes with one value alone, as it asks for what is so anyway: scripts that are careful give them.
+//! No-op flags: Docker flags that Orca accepts only with the value that matches its fixed behaviour. Scripts often pass
+//! them explicitly.
 
 use clap::{Arg, ArgAction, Command};
 
 use super::list::{self, Entry};
 use super::{go_bool, short_of};
 
-/// Adds them to their commands, hidden from help.
+/// Adds the no-op flags to their commands, hidden from help.
 pub fn with_idle_flags(root: Command) -> Command {
     list::idle().fold(root, |root, (entry, value)| {
         let root = below(root, entry.command, arg(entry, value));
@@ -16,7 +17,7 @@ pub fn with_idle_flags(root: Command) -> Command {
     })
 }
 
-/// Gives the command that the words lead to a flag more.
+/// Adds `arg` to the subcommand at the space-separated `path`.
 fn below(command: Command, words: &str, arg: Arg) -> Command {
     let (name, rest) = words.split_once(' ').unwrap_or((words, ""));
     match name {
@@ -31,7 +32,7 @@ fn arg(entry: Entry, value: &'static str) -> Arg {
         true => go_bool(text).is_ok_and(|switch| value.split(" or ").any(|word| word == switch.to_string())),
         false => text == value,
     };
-    // The table says the reason.
+    // The reason that the user sees comes from `refused.tsv`.
     let parser = move |text: &str| if is_value(text) { Ok(()) } else { Err(format!("expected {value}")) };
     let arg = Arg::new(entry.flag).long(entry.flag.trim_start_matches('-')).short(entry.short.chars().nth(1));
     let arg = arg.hide(true).action(ArgAction::Set).overrides_with(entry.flag);

@@ -1,46 +1,47 @@
-//! The two tables: what Docker's command line has, and why some of it is not here.
+//! Loads `docker-cli.tsv`, which lists Docker's commands and flags, and `refused.tsv`, which explains the unsupported
+//! ones.
 
-/// A command of Docker's, or one flag of a command.
+/// A Docker command, or one flag of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// `container ls`; empty for the program itself.
+    /// The command, such as `container ls`. Empty for the top-level command.
     pub command: &'static str,
-    /// `--all`; empty for the command itself.
+    /// The long flag, such as `--all`. Empty for the entry of the command itself.
     pub flag: &'static str,
-    /// `-a`, or empty.
+    /// The short flag, such as `-a`. Empty if there is none.
     pub short: &'static str,
-    /// What it takes: `bool` for nothing, else `string`, `list`, `bytes`.
+    /// The type of the flag's value, such as `string`, `list` or `bytes`. It is `bool` for a flag without a value.
     pub value: &'static str,
 }
 
-/// How a refusal is meant.
+/// The support status of a command or flag that Orca does not fully implement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It will come.
+    /// Not supported yet, but planned.
     Planned,
-    /// It will not.
+    /// Will not be supported.
     Refused,
-    /// The flag is taken with this value alone, which asks for what is so anyway.
+    /// The flag is accepted only with this value, which matches Orca's fixed behaviour.
     Only(&'static str),
 }
 
-/// Why something is not here.
+/// A line of `refused.tsv`, which explains why some commands or flags are unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     commands: &'static str,
     flags: &'static str,
-    /// For now, or for good.
+    /// Whether support is planned, ruled out, or limited to one value.
     pub state: State,
-    /// The end of a sentence.
+    /// The explanation, worded to follow a colon in the error message.
     pub reason: &'static str,
-    /// The line of the file, from 1.
+    /// The line number in the file, starting at 1.
     pub line: usize,
 }
 
 const LIST: &str = include_str!("docker-cli.tsv");
 const RULES: &str = include_str!("refused.tsv");
 
-/// Every command and flag of Docker's.
+/// Returns all of Docker's commands and flags.
 pub fn entries() -> impl Iterator<Item = Entry> {
     LIST.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let mut fields = line.split('\t').skip(1);
@@ -50,7 +51,7 @@ pub fn entries() -> impl Iterator<Item = Entry> {
     })
 }
 
-/// Every rule in the order of the file.
+/// Returns all rules, in file order.
 pub fn rules() -> impl Iterator<Item = Rule> {
     RULES.lines().enumerate().filter(|(_, line)| !line.starts_with('#')).filter_map(|(index, line)| {
         let mut fields = line.split('\t');
@@ -64,12 +65,12 @@ pub fn rules() -> impl Iterator<Item = Rule> {
     })
 }
 
-/// The first rule that fits; the last of the file fits all.
+/// Returns the first matching rule. The last rule in the file matches everything.
 pub fn rule(command: &str, flag: &str) -> Option<Rule> {
     rules().find(|rule| rule.fits(command, flag))
 }
 
-/// The flags that are taken with one value alone, and that value.
+/// Returns the no-op flags, each with the only value that it accepts.
 pub fn idle() -> impl Iterator<Item = (Entry, &'static str)> {
     let rules: Vec<(Rule, &'static str)> = rules()
         .filter_map(|rule| match rule.state {
@@ -77,7 +78,7 @@ pub fn idle() -> impl Iterator<Item = (Entry, &'static str)> {
             _ => None,
         })
         .collect();
-    // Every command begins with this: few of the flags are held against the rules.
+    // This runs at every CLI start, so filter by flag name before matching against the rules.
     let flags: Vec<&str> = rules.iter().flat_map(|(rule, _)| rule.flags.split(',')).collect();
     entries().filter(move |entry| flags.contains(&entry.flag)).filter_map(move |entry| {
         let (_, value) = rules.iter().find(|(rule, _)| rule.fits(entry.command, entry.flag))?;

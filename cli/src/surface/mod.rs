@@ -1,7 +1,7 @@
-//! Docker's command surface: what its users may type, and what Orca says where it lacks a command or a flag.
+//! Docker CLI compatibility: accepts Docker's command-line syntax, and explains why a command or flag is unsupported.
 //!
-//! `docker-cli.tsv` lists all that Docker has. A test holds that each of it is either accepted by the command line or refused by its name with
-//! the reason that `refused.tsv` gives; `docs/DOCKER.md` is written from both.
+//! `docker-cli.tsv` lists all of Docker's commands and flags. A test checks that each is either accepted, or rejected
+//! by name with the reason from `refused.tsv`. `docs/DOCKER.md` is generated from both files.
 
 pub mod complete;
 mod idle;
@@ -20,28 +20,30 @@ pub use idle::with_idle_flags;
 
 use crate::output::safe::SafeText;
 
-/// Docker's exit code for a flag that is not understood, and for what goes wrong before a container could run.
+/// Docker's exit code for an invalid flag, and for any failure before a container could run.
 pub const BAD_FLAG: u8 = 125;
-/// Docker's exit code for a command that there is not, or that lacks an argument; Compose's also for a flag that is not understood.
+/// Docker's exit code for an unknown command or a missing argument. Compose also uses it for an invalid flag.
 const BAD_COMMAND: u8 = 1;
 
-/// What is said to a command line that cannot be read.
+/// A command line that could not be parsed, or that requested help or the version.
 #[derive(Debug)]
 pub struct Complaint {
-    /// A refusal by name; none where clap's own words serve.
+    /// The explanation for an unsupported Docker command or flag. `None` if clap's own message is used.
     refusal: Option<String>,
-    /// The command that it is about, from the root.
+    /// The subcommand names from the root to the affected command.
     path: Vec<String>,
     error: clap::Error,
-    /// The exit code.
+    /// The exit code of the process.
     pub code: u8,
 }
 
 impl Complaint {
-    /// Tells the user; help and the version go to standard output. Help is that of `plain`, the tree of commands whose switches
-    /// have not been given Docker's manners: nobody wants to read `[=<DETACH>]` behind each.
+    /// Prints the error. Help and version output go to standard output.
+    ///
+    /// Help is rendered from `plain`, the command tree without Docker's flag syntax, so that boolean flags are not
+    /// shown with `[=<DETACH>]`.
     pub fn print(&self, plain: Command) {
-        // Nobody may be reading.
+        // Write errors are ignored, because the output may be a closed pipe.
         match (&self.refusal, self.error.kind()) {
             (Some(refusal), _) => eprintln!("orca: {refusal}"),
             (None, ErrorKind::DisplayVersion) => drop(self.error.print()),
@@ -57,22 +59,22 @@ impl Complaint {
     }
 }
 
-/// The command that a path leads to.
+/// Returns the subcommand at `path`.
 fn at(mut root: Command, path: &[String]) -> Command {
     root.build();
     path.iter().fold(root, |command, name| command.find_subcommand(name).cloned().unwrap_or(command))
 }
 
-/// Reads the arguments, without the program's name.
+/// Parses the command-line arguments, excluding the program name.
 ///
 /// # Errors
-/// What to say if they cannot be read.
+/// Returns a [`Complaint`] if the arguments are invalid or request help or the version.
 pub fn read(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Complaint> {
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let program = std::iter::once(OsString::from("orca"));
     let matches = root.try_get_matches_from_mut(program.chain(args.iter().cloned()));
     let matches = matches.and_then(|matches| match walk(&root, &words).unknown {
-        // Where any word may follow, as after the image of `run`, clap takes an unknown flag for the first of them.
+        // In commands with trailing arguments, such as `run`, clap mistakes an unknown flag for the first of them.
         Some(flag) => {
             let mut error = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&root);
             error.insert(ContextKind::InvalidArg, ContextValue::String(flag));
@@ -83,10 +85,11 @@ pub fn read(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Complain
     matches.map_err(|error| complain(&root, &words, error))
 }
 
-/// Flags that Docker takes several times where there can be but one here: a second one is refused, and the first not forgotten.
+/// Flags that Docker accepts several times but Orca only once. A repetition is an error instead of overriding the first
+/// value.
 const ONCE: [&str; 2] = ["external_ca", "host"];
 
-/// Gives every flag Docker's manners: `--flag=false`, and the last one of several counts.
+/// Gives every flag Docker's syntax: boolean flags accept `--flag=false`, and the last occurrence of a flag wins.
 pub fn with_dockers_manners(command: Command) -> Command {
     let command = command.mut_args(|arg| {
         let id = arg.get_id().clone();
@@ -101,7 +104,8 @@ pub fn with_dockers_manners(command: Command) -> Command {
 }
 
 fn switch(arg: Arg) -> Arg {
-    // Read here: clap would take a variable's value for one that was typed, and refuse other words.
+    // Read the environment variable here. Otherwise clap would treat its value as given on the command line and reject
+    // unknown values.
     let variable = arg.get_env().and_then(std::env::var_os);
     let is_set = variable.is_some_and(|value| compose_bool(&value.to_string_lossy()));
     arg.env(None::<&'static str>)
@@ -115,7 +119,7 @@ fn switch(arg: Arg) -> Arg {
         .hide_possible_values(true)
 }
 
-/// The words that Go's `strconv.ParseBool` takes; and none, which a variable that is set to nothing has.
+/// Parses a boolean like Go's `strconv.ParseBool`. The empty string, as in an empty environment variable, is `false`.
 pub fn go_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -124,7 +128,8 @@ pub fn go_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Whether a variable of Docker Compose's says yes: it knows one more word, and takes every other one for no.
+/// Parses a boolean environment variable like Docker Compose. It also accepts `y`, and treats any unknown value as
+/// `false`.
 pub fn compose_bool(text: &str) -> bool {
     let text = text.trim().to_ascii_lowercase();
     text == "y" || go_bool(&text) == Ok(true)
@@ -151,17 +156,18 @@ fn complain(root: &Command, args: &[String], error: clap::Error) -> Complaint {
     Complaint { refusal, path: place.path, error, code }
 }
 
-/// Where the words lead: the command, in the names of the table, and the words after it.
+/// The position that a command line reaches in the command tree: the command, as named in `docker-cli.tsv`, and the
+/// remaining arguments.
 struct Place<'a> {
     command: String,
-    /// The command's names from the root.
+    /// The subcommand names from the root.
     path: Vec<String>,
     rest: &'a [String],
-    /// The flag that ended the walk.
+    /// The unknown flag that ended the walk.
     unknown: Option<String>,
 }
 
-/// Follows the words through the tree of commands, up to the first that is not known.
+/// Follows the arguments through the command tree, up to the first unknown one.
 fn walk<'a>(root: &Command, args: &'a [String]) -> Place<'a> {
     let mut command = root;
     let mut path: Vec<&str> = Vec::new();
@@ -187,19 +193,19 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> Place<'a> {
         }
     }
     let typed = path.iter().map(ToString::to_string).collect();
-    // Their flags are those of Compose.
+    // `orca up` and `orca down` have the flags of their Compose equivalents.
     if matches!(path.first(), Some(&("up" | "down"))) {
         path.insert(0, "compose");
     }
     Place { command: path.join(" "), path: typed, rest: args.get(index..).unwrap_or_default(), unknown }
 }
 
-/// `orca up` and `orca down` are short for Compose's.
+/// Returns the top-level alias of a command: `up` for `compose up`, and `down` for `compose down`.
 fn short_of(command: &str) -> Option<&str> {
     command.strip_prefix("compose ").filter(|verb| matches!(*verb, "up" | "down"))
 }
 
-/// How many words a known flag is, with its value.
+/// Returns the number of arguments that a flag occupies, including its value. `Err` holds the name of an unknown flag.
 fn words_of_flag(command: &Command, word: &str) -> Result<usize, String> {
     if let Some(long) = word.strip_prefix("--") {
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
@@ -232,12 +238,12 @@ fn has_short(arg: &Arg, letter: char) -> bool {
     arg.get_short() == Some(letter) || arg.get_all_short_aliases().is_some_and(|aliases| aliases.contains(&letter))
 }
 
-/// Whether the next word is its value; a switch takes one only behind an equals sign.
+/// Returns whether the flag takes the next argument as its value. A boolean flag only takes a value after `=`.
 fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values() && !arg.is_require_equals_set()
 }
 
-/// Why Orca lacks a flag that Docker has.
+/// Returns the message for a Docker flag that Orca does not support.
 fn refuse_flag(command: &str, flag: &str) -> Option<String> {
     let flag = flag.split('=').next().unwrap_or(flag);
     let entry = list::entries().find(|entry| entry.command == command && [entry.flag, entry.short].contains(&flag));
@@ -245,14 +251,16 @@ fn refuse_flag(command: &str, flag: &str) -> Option<String> {
     say(command, name, flag)
 }
 
-/// Why a flag is taken with one value alone. `arg` is the flag as clap shows it; nothing is said of flags that take more.
+/// Returns the message for a no-op flag that was given an unsupported value, or `None` for any other flag. `arg` is the
+/// flag as clap displays it.
 fn refuse_value(command: &str, arg: &str) -> Option<String> {
     let flag = arg.split(['[', ' ']).next()?;
     let is_idle = matches!(list::rule(command, flag)?.state, list::State::Only(_));
     if is_idle { say(command, flag, flag) } else { None }
 }
 
-/// Why Orca lacks a command that Docker has: the longest that the words begin with.
+/// Returns the message for a Docker command that Orca does not support. Uses the longest command that is a prefix of
+/// the arguments.
 fn refuse_command(command: &str, rest: &[String]) -> Option<String> {
     let words = rest.iter().take_while(|word| !word.starts_with('-')).map(String::as_str);
     let words: Vec<&str> = command.split_whitespace().chain(words).collect();
@@ -262,7 +270,7 @@ fn refuse_command(command: &str, rest: &[String]) -> Option<String> {
     say(&name, "", "")
 }
 
-/// Whether `command` is `name` or one of its subcommands.
+/// Returns whether `command` is `name` or one of its subcommands.
 fn is_within(command: &str, name: &str) -> bool {
     command.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
 }

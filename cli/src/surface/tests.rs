@@ -1,4 +1,5 @@
-//! The table against the command line, both ways, and `docs/DOCKER.md`, which is written from the two.
+//! Checks the compatibility tables against the CLI in both directions, and checks `docs/DOCKER.md`, which is generated
+//! from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -11,12 +12,12 @@ use super::list::{self, Entry, State};
 use super::{Complaint, ONCE, find, has_long, has_short, read, takes_value, with_dockers_manners};
 use crate::commands;
 
-/// The command that the table's words name.
+/// Returns the subcommand at a space-separated path from the table.
 fn command<'a>(root: &'a Command, words: &str) -> Option<&'a Command> {
     words.split_whitespace().try_fold(root, |command, word| command.find_subcommand(word))
 }
 
-/// Whether the command line takes it, by its long name.
+/// Returns whether the CLI has the entry's command and long flag.
 fn accepts(root: &Command, entry: &Entry) -> bool {
     let Some(command) = command(root, entry.command) else { return false };
     entry.flag.is_empty() || find(command, |arg| has_long(arg, &entry.flag[2..])).is_some()
@@ -28,7 +29,7 @@ fn tree() -> Command {
     root
 }
 
-/// What Docker's command line calls flags that may be given several times.
+/// Docker's value types for flags that can be repeated.
 const LISTS: [&str; 16] = [
     "config",
     "external-ca",
@@ -47,7 +48,7 @@ const LISTS: [&str; 16] = [
     "strings",
     "ulimit",
 ];
-/// Flags whose command reads what stands between commas itself.
+/// Flags whose command splits comma-separated values itself.
 const SPLIT: [&str; 2] = ["--cache-from", "--driver-opt"];
 
 #[test]
@@ -71,7 +72,7 @@ fn what_is_accepted_is_taken_as_docker_takes_it() {
         if LISTS.contains(&entry.value) && !is_list {
             wrong.push(format!("{place}: Docker takes several, and here the last one alone would count"));
         }
-        // An option of a cache is a list itself.
+        // Some values, such as cache options, contain commas themselves.
         if entry.value == "strings" && arg.get_value_delimiter() != Some(',') && !SPLIT.contains(&entry.flag) {
             wrong.push(format!("{place}: Docker takes several with commas"));
         }
@@ -79,7 +80,8 @@ fn what_is_accepted_is_taken_as_docker_takes_it() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-/// The rule for what is missing: a command that is missing is named instead of its flags.
+/// Returns the rule for an unsupported entry. If the whole command is unsupported, its rule applies instead of the
+/// flag's.
 fn rule(root: &Command, entry: &Entry) -> list::Rule {
     let flag = if command(root, entry.command).is_some() { entry.flag } else { "" };
     list::rule(entry.command, flag).unwrap()
@@ -195,7 +197,7 @@ fn the_document_is_what_the_command_line_does() {
     );
 }
 
-/// Rules that refuse nothing are stale; the last one may.
+/// A rule that matches nothing is stale. The final catch-all rule is exempt.
 #[test]
 fn every_rule_refuses_something() {
     let root = tree();
@@ -249,7 +251,7 @@ fn document(root: &Command) -> String {
     text
 }
 
-/// A row for each state that the command or its flags have.
+/// Returns one table row for each support status that the command or its flags have.
 fn rows(root: &Command, name: &str, entries: &[Entry]) -> String {
     let mut states: BTreeMap<(u8, String), Vec<String>> = BTreeMap::new();
     for entry in entries {
@@ -274,7 +276,7 @@ fn state(root: &Command, entry: &Entry) -> (u8, String) {
     }
 }
 
-/// What Orca has and Docker does not.
+/// Returns the table of commands and flags that Orca has and Docker does not.
 fn additions(root: &Command) -> String {
     let mut text = "\n## Orca's own\n\n| command | flags |\n|---|---|\n".to_owned();
     let known: BTreeSet<(&str, &str)> = list::entries().map(|entry| (entry.command, entry.flag)).collect();
@@ -286,7 +288,7 @@ fn additions(root: &Command) -> String {
         waiting.extend(below.iter().map(|sub| (words(sub), *sub, Some(command))));
         let is_known = list::entries().any(|entry| super::is_within(entry.command, &name));
         let long = |arg: &Arg| Some(format!("--{}", arg.get_long().filter(|long| *long != "help")?));
-        // One that commands have from the one above is told there.
+        // A global flag that is inherited from the parent command is listed only for the parent.
         let is_above =
             |arg: &Arg| above.is_some_and(|above| above.get_arguments().any(|it| it.get_id() == arg.get_id()));
         let is_own = |arg: &&Arg| !(arg.is_hide_set() || arg.is_global_set() && is_above(arg));

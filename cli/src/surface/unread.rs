@@ -1,25 +1,25 @@
-//! Every flag that the command line takes is read by its command: one that is taken and ignored would be a lie. The compiler does not tell,
-//! as clap's own code names every field, so the source is searched.
+//! Tests that every flag the CLI accepts is read by its command, so that none is silently ignored. The compiler cannot
+//! detect this, because clap's derived code uses every field, so the test searches the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use regex::Regex;
 
-/// What clap itself heeds: `--help`, `--version`, and `--load`, which keeps other outputs away.
+/// Flags that clap handles itself: `--help`, `--version`, and `--load`, which only conflicts with other outputs.
 const OF_CLAP: [&str; 3] = ["BuildArgs.load", "Cli.version", "CreateArgs.help"];
 
-/// What stands at the top of a file: a struct, an enum, a function, an `impl`.
+/// A top-level item in a source file: a struct, enum, function or `impl`.
 struct Item<'a> {
-    /// The module below the root that it belongs to.
+    /// The top-level module that contains the item.
     module: &'a str,
     text: &'a str,
     words: BTreeSet<&'a str>,
-    /// What follows a colon, as the variants of patterns do.
+    /// The tokens that follow a colon, such as enum variants in patterns.
     paths: BTreeSet<&'a str>,
-    /// `args.all`: a name and the field that is taken from it.
+    /// Field accesses such as `args.all`, as pairs of receiver and field.
     reads: Vec<(&'a str, &'a str)>,
-    /// `Args { all, .. }`: a struct and the field that is taken out of it.
+    /// Destructured fields such as `Args { all, .. }`, as pairs of struct and field.
     unpacked: Vec<(&'a str, &'a str)>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// All files below a directory, without comments and tests, each with its module.
+/// Collects all Rust files under a directory, without comments and tests, each with its top-level module.
 fn collect(directory: &Path, module: Option<&str>, comment: &Regex, texts: &mut Vec<(String, String)>) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -82,7 +82,8 @@ fn every_flag_is_read() {
     collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), None, &comment, &mut texts);
     let items = texts.iter().flat_map(|(module, text)| text.split("\n}\n").map(move |item| (module, item)));
     let items: Vec<Item<'_>> = items.map(|(module, text)| Item::new(module, text, &word)).collect();
-    // Fields by the names of what they are taken from, and those names by their types: `args.streams.attach`.
+    // Index the accessed fields by receiver name, and the receiver names by type, to resolve accesses such as
+    // `args.streams.attach`.
     let mut taken: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for item in &items {
@@ -100,7 +101,8 @@ fn every_flag_is_read() {
     for item in &items {
         let Some(name) = flags.captures(item.text).map(|found| found.get(1).unwrap().as_str()) else { continue };
         let near = || items.iter().filter(|other| other.module == item.module && !std::ptr::eq(*other, item));
-        // `Rm(RemoveArgs)` of an enum, which `Verb::Rm(args) => …` reads.
+        // Find enum variants that wrap the struct, such as `Rm(RemoveArgs)`. A match arm such as `Command::Rm(args) =>
+        // …` reads its fields.
         let enums =
             near().filter(|other| other.words.contains("enum")).flat_map(|other| variant.captures_iter(other.text));
         let variants: Vec<&str> =

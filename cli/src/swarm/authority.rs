@@ -11,32 +11,32 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// The feature level from which on all managers know of external CAs.
+/// The first feature level at which all managers support external CAs.
 const EXTERNAL: u32 = 1;
-/// How often it is looked how far a rotation is.
+/// Interval between checks of a rotation's progress.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Arguments of `orca swarm ca`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Have a new CA take over, and every node get a certificate of it; nothing stands still meanwhile
+    /// Rotate the swarm CA and issue new certificates to all nodes, without downtime
     #[arg(long)]
     rotate: bool,
-    /// Do not wait until every node has one
+    /// Exit immediately instead of waiting for the root rotation to converge
     #[arg(short, long, requires = "rotate")]
     detach: bool,
-    /// Do not tell how far it is
+    /// Suppress progress output
     #[arg(short, long, requires = "rotate")]
     quiet: bool,
-    /// How long certificates of nodes are valid from now on, such as 2160h
+    /// Validity period for node certificates, such as 2160h
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "rotate")]
     cert_expiry: Option<Duration>,
-    /// Have this one take over, whose key is elsewhere: protocol=cfssl,url=https://…,cacert=FILE
+    /// Rotate to an external CA that holds its own key: protocol=cfssl,url=https://…,cacert=FILE
     #[arg(long, value_name = "KEY=VALUE,…", requires = "rotate")]
     external_ca: Option<ExternalCa>,
 }
 
-/// Prints the CA's certificate, of the new one after a rotation.
+/// Prints the root CA certificate. With `--rotate`, rotates the CA first and prints the new certificate.
 pub async fn authority(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     if !args.rotate {
@@ -54,12 +54,12 @@ pub async fn authority(host: &Host, args: Args) -> Result<()> {
     format::write(&taken_over(&mut client, args.quiet).await?)
 }
 
-/// Lets another CA begin to take over: an external one, or a new one of the cluster's own.
+/// Starts a CA rotation, either to an external CA or to a newly generated internal one.
 pub async fn begin(client: &mut Client, external: Option<&ExternalCa>) -> Result<()> {
     let request = request(external)?;
     if external.is_some() {
         let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
-        // A leader of a release before would read nothing of it, and make one of the cluster's own.
+        // A leader on an older version would ignore the external CA and generate an internal one.
         if cluster.is_some_and(|cluster| cluster.level < EXTERNAL) {
             let reason = "not all managers know of external CAs yet: upgrade them first".into();
             return Err(Error::NotConverged(reason));
@@ -69,7 +69,7 @@ pub async fn begin(client: &mut Client, external: Option<&ExternalCa>) -> Result
     Ok(())
 }
 
-/// Waits until every node has a certificate of the CA that takes over; its own.
+/// Waits until every node has a certificate from the new CA. Returns the certificate of that CA.
 pub async fn taken_over(client: &mut Client, quiet: bool) -> Result<String> {
     let mut told = String::new();
     loop {
@@ -97,7 +97,7 @@ async fn ask(client: &mut Client) -> Result<(ClusterIdentity, Vec<Node>)> {
     Ok((identity, nodes?))
 }
 
-/// The nodes without a certificate of the next CA, and what is to be done about those that are down.
+/// Lists the nodes that have no certificate from the new CA yet, with a hint for each node that is not ready.
 fn missing(nodes: &[Node], digest: &[u8]) -> String {
     let late = nodes.iter().filter(|node| !node.key.is_empty() && node.description.authority != digest);
     let named = |node: &Node| match (node.state, node.name()) {

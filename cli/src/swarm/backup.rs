@@ -19,44 +19,45 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::stream::read_chunk;
 
-/// What is asked for without `--key-file`.
+/// The prompt for the key when `--key-file` is not given.
 const QUESTION: &str = "Please enter the key of the backup: ";
 
 /// Arguments of `orca swarm backup`.
 #[derive(Debug, clap::Args)]
 pub struct BackupArgs {
-    /// Read a backup to its end and say what it holds; no daemon is asked
+    /// Verify an existing backup and summarize its contents, without contacting the daemon
     #[arg(long)]
     verify: bool,
-    /// A file with the key (ORCAKEY-1-…), or - for standard input; without, a new backup gets a new key, which is printed
+    /// Read the key (ORCAKEY-1-…) from a file, or - for stdin; by default, a key is generated for a new backup and
+    /// printed
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Print a new key only, and nothing for a given one
+    /// Only print the generated key, or nothing if a key was provided
     #[arg(short, long, conflicts_with = "verify")]
     quiet: bool,
-    /// The backup
+    /// Path of the backup file
     file: PathBuf,
 }
 
 /// Arguments of `orca swarm restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// A file with the key (ORCAKEY-1-…), or - for standard input; without, it is asked for
+    /// Read the key (ORCAKEY-1-…) from a file, or - for stdin (default: prompt for it)
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
     addresses: Said,
-    /// Remove what only this node knows of: projects, secrets, configs, firewall rules (volumes stay)
+    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
     #[arg(long)]
     discard: bool,
-    /// Even if a manager of the cluster answers
+    /// Restore even if a manager of the original swarm is still reachable
     #[arg(short, long)]
     force: bool,
-    /// The backup
+    /// Path of the backup file
     file: PathBuf,
 }
 
-/// Writes a backup, or looks at one.
+/// Writes an encrypted backup, or verifies an existing one with `--verify`.
 pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
     if args.verify {
         let key = kept_key::read(args.key_file.as_deref(), "--key-file", QUESTION)?;
@@ -78,7 +79,7 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
             file.write_all(&chunk.data).map_err(failed)?;
         }
         file.sync_all().map_err(failed)?;
-        // What cannot be read back is no backup.
+        // Verify that the backup can be read before moving it into place.
         let backup = read(&staged, &key)?;
         std::fs::rename(&staged, &args.file).map_err(failed)?;
         let dir = args.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -87,7 +88,7 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
     };
     let written: Result<Backup> = written.await;
     if written.is_err() {
-        // The error to tell is the first one.
+        // Ignore a cleanup failure, so that the original error is reported.
         let _ = std::fs::remove_file(&staged);
     }
     let backup = written?;
@@ -103,7 +104,7 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
     format::write(&text)
 }
 
-/// Beside the file, so that a file of its name is always a whole backup.
+/// Returns a temporary path next to `path`. Writing there first ensures that `path` only ever holds a complete backup.
 fn staged(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{}.tmp", std::process::id()));
@@ -138,10 +139,10 @@ fn describe(path: &Path, backup: &Backup) -> String {
     lines.into_iter().map(|(name, value)| format!("{:<10}{value}\n", format!("{name}:"))).collect()
 }
 
-/// Makes this node the only manager of the cluster that a backup is of.
+/// Restores a swarm from a backup, with this node as its only manager.
 pub async fn restore(host: &Host, args: RestoreArgs) -> Result<()> {
     let key = kept_key::read(args.key_file.as_deref(), "--key-file", QUESTION)?;
-    // Told before any daemon is started or asked.
+    // Validate the backup before starting or contacting a daemon.
     read(&args.file, &key)?;
     let mut client = Client::connect_or_start(host).await?;
     let header = RestoreHeader {

@@ -1,4 +1,4 @@
-//! `--external-ca`, as Docker has it.
+//! Parses `--external-ca`, in Docker's syntax.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use api::control::RotateAuthorityRequest;
 use crate::client::read_pem;
 use crate::error::Result;
 
-/// Whom certificates of nodes are asked for.
+/// An external CA that signs node certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalCa {
     url: String,
@@ -45,7 +45,7 @@ impl std::str::FromStr for ExternalCa {
     }
 }
 
-/// What asks the managers to let another CA take over: this one, or a new one of their own.
+/// Builds the request to rotate to the CA `external`, or to a new internal CA if it is `None`.
 pub fn request(external: Option<&ExternalCa>) -> Result<RotateAuthorityRequest> {
     let Some(ExternalCa { url, certificate }) = external else { return Ok(RotateAuthorityRequest::default()) };
     let certificate = certificate.as_deref().map(read_pem).transpose()?.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `orca swarm import ls|inspect|approve|rm`: a manager's side of `swarm join --import` (ADR 46).
+//! `orca swarm import ls|inspect|approve|rm`: the manager's side of `swarm join --import` (ADR 46).
 
 use api::control::{ImportSummary, ListImportsRequest, SetImportApprovalRequest};
 use model::Timestamp;
@@ -26,7 +26,7 @@ pub enum Verb {
     },
     /// Show what an import would add to the cluster, and approve it for one use
     Approve {
-        /// Do not ask for confirmation
+        /// Do not prompt for confirmation
         #[arg(short, long)]
         yes: bool,
         /// The import's ID, as printed by `swarm join --import`
@@ -40,7 +40,7 @@ pub enum Verb {
     },
 }
 
-/// Runs a subcommand.
+/// Runs an `orca swarm import` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     let mut client = Client::connect(host).await?;
     match verb {

@@ -18,35 +18,36 @@ use crate::output::format;
 pub struct Args {
     #[command(flatten)]
     addresses: Said,
-    /// Whether this node takes tasks: active, pause, drain
+    /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
-    /// Where subnets of networks come from
+    /// Default address pool for network subnets, in CIDR format
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     default_addr_pool: Vec<IpSubnet>,
-    /// Prefix length of those subnets
+    /// Default address pool subnet mask length
     #[arg(long, value_name = "LENGTH", default_value_t = 24)]
     default_addr_pool_mask_length: u8,
-    /// UDP port of all nodes for each other's packets between containers, 1024 to 49151
+    /// UDP port to use for data path traffic between nodes (1024 - 49151)
     #[arg(long, value_name = "PORT", default_value_t = model::MESH_PORT.into())]
     data_path_port: u32,
-    /// The other managers are lost: go on with this manager alone and the state that it has, maybe at another address
+    /// Force create a new cluster from this manager's current state after losing the other managers, optionally at a
+    /// new address
     #[arg(
         long,
         conflicts_with_all = ["availability", "default_addr_pool", "default_addr_pool_mask_length", "Settings", "data_path", "data_path_port"]
     )]
     force_new_cluster: bool,
-    /// Lock managers: each needs the unlock key when it starts
+    /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
     #[arg(long, conflicts_with = "force_new_cluster")]
     autolock: bool,
-    /// Have a CA whose key is elsewhere issue certificates: protocol=cfssl,url=https://…,cacert=FILE
+    /// Use an external CA to issue node certificates: protocol=cfssl,url=https://…,cacert=FILE
     #[arg(long, value_name = "KEY=VALUE,…", conflicts_with = "force_new_cluster")]
     external_ca: Option<ExternalCa>,
     #[command(flatten)]
     settings: Settings,
 }
 
-/// Opens this node to others.
+/// Initializes a swarm with this node as its first manager.
 pub async fn init(host: &Host, args: Args) -> Result<()> {
     let pools = settings::pools(&args.default_addr_pool, args.default_addr_pool_mask_length)?;
     let force = args.force_new_cluster;
@@ -63,7 +64,8 @@ pub async fn init(host: &Host, args: Args) -> Result<()> {
     };
     let authority = args.external_ca.as_ref().map(|other| external::request(Some(other))).transpose()?;
     let mut reply = client.swarm.init(request).await?.into_inner();
-    // The cluster is open: what else was asked for is done and told all the same.
+    // The swarm already exists at this point. Even if the CA rotation fails, finish the other steps and print their
+    // output.
     let handed_over = match authority {
         Some(authority) => hand_over(&mut client, authority).await.map(|token| reply.worker_token = token),
         None => Ok(()),
@@ -87,7 +89,7 @@ pub async fn init(host: &Host, args: Args) -> Result<()> {
     handed_over
 }
 
-/// Has an external CA take over; the token for workers from then on.
+/// Rotates to an external CA and returns the new worker join token.
 async fn hand_over(client: &mut Client, authority: RotateAuthorityRequest) -> Result<String> {
     let begun = client.control.rotate_authority(authority).await;
     begun.map_err(|error| {

@@ -11,27 +11,28 @@ use crate::daemon::Said;
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// Swarm's port.
+/// The default port of a Swarm manager.
 const PORT: u16 = 2377;
 
 /// Arguments of `orca swarm join`.
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// What `orca swarm join-token` prints on a manager
+    /// Token for entry into the swarm, as printed by `orca swarm join-token` on a manager
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     token: String,
     #[command(flatten)]
     addresses: Said,
-    /// Whether this node takes tasks: active, pause, drain
+    /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
-    /// Remove what only this node knows of: projects, secrets, configs, firewall rules (volumes stay)
+    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
     #[arg(long, conflicts_with = "import")]
     discard: bool,
-    /// Import them into the cluster instead, once a manager approves; their containers keep running on this node
+    /// Import this node's local projects, secrets, configs and firewall rules into the swarm once a manager approves;
+    /// containers keep running on this node
     #[arg(long)]
     import: bool,
-    /// Where a manager listens; several are tried in turn
+    /// Address of a manager; multiple addresses are tried in order
     #[arg(required = true, value_name = "HOST[:PORT]")]
     managers: Vec<String>,
 }
@@ -39,25 +40,25 @@ pub struct JoinArgs {
 /// Arguments of `orca swarm join-token`.
 #[derive(Debug, clap::Args)]
 pub struct TokenArgs {
-    /// Print the token only
+    /// Only display token
     #[arg(short, long)]
     quiet: bool,
-    /// Make a new one; the one before lets nobody in any more
+    /// Rotate join token and invalidate the previous one
     #[arg(long)]
     rotate: bool,
-    /// worker or manager
+    /// Role that the token grants: worker or manager
     role: NodeRole,
 }
 
 /// Arguments of `orca swarm leave`.
 #[derive(Debug, clap::Args)]
 pub struct LeaveArgs {
-    /// Even if this is a manager, or has projects of its own, or no manager can be told
+    /// Force this node to leave the swarm, even if it is a manager, has local projects, or cannot reach a manager
     #[arg(short, long)]
     force: bool,
 }
 
-/// The addresses that names mean.
+/// Resolves the managers' host names to socket addresses. IP addresses are passed through unchanged.
 async fn resolve(managers: &[String]) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for text in managers {
@@ -75,9 +76,9 @@ async fn resolve(managers: &[String]) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Makes this node one of a cluster.
+/// Joins this node to a swarm.
 pub async fn join(host: &Host, args: JoinArgs) -> Result<()> {
-    // Told before anything is started or asked.
+    // Validate the token before starting or contacting a daemon.
     let token: Result<JoinToken, _> = args.token.parse();
     token.map_err(|error| Error::Flag { flag: "--token", value: shorten(&args.token), reason: error.to_string() })?;
     let request = JoinRequest {
@@ -96,13 +97,13 @@ pub async fn join(host: &Host, args: JoinArgs) -> Result<()> {
     format::write(&format!("This node joined a swarm as a {role}.\n"))
 }
 
-/// The beginning of a token, which holds nothing secret.
+/// Truncates a token to its non-secret prefix, for use in error messages.
 fn shorten(token: &str) -> String {
     let begin: String = token.chars().take(20).collect();
     if begin.len() < token.len() { begin + "…" } else { begin }
 }
 
-/// Shows the token of a role.
+/// Prints the join token for a role, after rotating it if requested.
 pub async fn token(host: &Host, args: TokenArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let role = args.role;
@@ -120,7 +121,7 @@ pub async fn token(host: &Host, args: TokenArgs) -> Result<()> {
     ))
 }
 
-/// Makes this node a lone one again.
+/// Leaves the swarm, which makes this node standalone again.
 pub async fn leave(host: &Host, args: LeaveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let lost = client.swarm.leave(LeaveRequest { force: args.force }).await?.into_inner().lost;

@@ -1,4 +1,5 @@
-//! Keys that people keep: read from a file, a terminal or standard input; never from the command line, where others would see them.
+//! Reads an unlock or backup key from a file, the terminal or standard input. Keys are never taken from the command
+//! line, where other users could see them.
 
 use std::io::{BufRead, Read};
 use std::path::Path;
@@ -9,10 +10,11 @@ use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 use crate::terminal;
 
-/// A longer text holds no key.
+/// Maximum number of bytes to read for a key.
 const LONGEST: u64 = 4096;
 
-/// The key in this file (`-`: standard input); without one it is asked for.
+/// Reads a key from `file`, where `-` means standard input. Without a file, prompts on the terminal, or reads standard
+/// input if there is no terminal.
 pub fn read(file: Option<&Path>, flag: &'static str, question: &str) -> Result<KeptKey> {
     let text = match file {
         Some(path) if path.as_os_str() != "-" => from_file(path)?,

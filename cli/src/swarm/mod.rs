@@ -16,37 +16,37 @@ use clap::Subcommand;
 use crate::client::Host;
 use crate::error::Result;
 
-/// What to do with the cluster.
+/// Subcommands of `orca swarm`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Show the certificate of the cluster's CA, or have another CA take over
+    /// Display and rotate the root CA
     Ca(authority::Args),
     /// Review and approve what nodes want to import with `swarm join --import`
     #[command(subcommand)]
     Import(import::Verb),
-    /// Open this node to others, as the first manager of a cluster
+    /// Initialize a swarm with this node as its first manager
     Init(init::Args),
-    /// Make this node one of a cluster
+    /// Join a swarm as a worker or manager
     Join(join::JoinArgs),
-    /// Show the token that lets nodes in
+    /// Manage join tokens
     JoinToken(join::TokenArgs),
-    /// Make this node a lone one again
+    /// Leave the swarm
     Leave(join::LeaveArgs),
-    /// Change settings of the cluster
+    /// Update the swarm
     Update(settings::Args),
-    /// Start this node's manager, which is locked
+    /// Unlock the manager on this node
     Unlock,
-    /// Show the key that managers are locked with
+    /// Manage the unlock key
     UnlockKey(unlock::KeyArgs),
-    /// Write the cluster's whole state into a file, sealed with a key
+    /// Write an encrypted backup of the swarm state to a file
     Backup(backup::BackupArgs),
-    /// Make this node the only manager of the cluster that a backup is of
+    /// Restore a swarm from a backup, with this node as its only manager
     Restore(backup::RestoreArgs),
-    /// Compare what all managers have of the cluster's state
+    /// Check that all managers have the same swarm state
     Verify,
 }
 
-/// Carries a verb out.
+/// Runs an `orca swarm` subcommand.
 pub async fn run(host: &Host, verb: Verb) -> Result<()> {
     match verb {
         Verb::Ca(args) => authority::authority(host, args).await,

@@ -1,4 +1,4 @@
-//! `orca swarm update`, and the settings that `init` takes too.
+//! `orca swarm update`, and the settings that it shares with `orca swarm init`.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::client::{Client, Host};
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// Settings of a cluster.
+/// Cluster settings shared by `orca swarm init` and `orca swarm update`.
 #[derive(Debug, clap::Args)]
 pub struct Settings {
-    /// How long certificates of nodes are valid, such as 2160h
+    /// Validity period for node certificates, such as 2160h
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     cert_expiry: Option<Duration>,
-    /// A node that is not heard of for so long is down, such as 5s
+    /// Time without a heartbeat after which a node is marked as down, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Move tasks to nodes that join or come back, as `orca service rebalance` does; =false: no longer
+    /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<bool>,
-    /// Ended tasks that each slot of a service keeps
+    /// Task history retention limit: number of finished tasks to keep per slot
     #[arg(long, value_name = "NUMBER")]
     task_history_limit: Option<u32>,
 }
@@ -32,10 +32,10 @@ pub struct Settings {
 /// Arguments of `orca swarm update`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Lock managers, so that each needs the unlock key when it starts; =false: no longer
+    /// Change manager autolocking setting, which requires an unlock key to start a manager (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
-    /// Where the external CA signs from now on, or one that is to take over: protocol=cfssl,url=https://…[,cacert=FILE]
+    /// Update the URL of the external CA, or rotate to a new external CA: protocol=cfssl,url=https://…[,cacert=FILE]
     #[arg(long, value_name = "KEY=VALUE,…")]
     external_ca: Option<ExternalCa>,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub struct Args {
 }
 
 impl Settings {
-    /// A new cluster's, with what the flags say.
+    /// Returns the spec for a new cluster: the defaults, overridden by the flags.
     pub fn spec(&self) -> ClusterSpec {
         let usual = ClusterSpec::default();
         ClusterSpec {
@@ -54,7 +54,8 @@ impl Settings {
         }
     }
 
-    /// Only what the flags say: somebody else may be changing the rest.
+    /// Returns a request that contains only the given flags, so that concurrent changes to other settings are
+    /// preserved.
     fn changes(&self) -> UpdateClusterRequest {
         UpdateClusterRequest {
             spec: None,
@@ -66,12 +67,12 @@ impl Settings {
     }
 }
 
-/// As the managers are told a duration.
+/// Converts a duration to nanoseconds for the API, saturating on overflow.
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Go's durations: `1h30m`, `500ms`.
+/// Parses a Go duration such as `1h30m` or `500ms`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let bad = || format!("{text:?} is no duration: expected a number with a unit, such as 5s, 500ms or 2160h");
     let mut total = Duration::ZERO;
@@ -98,7 +99,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     if text.is_empty() { Err(bad()) } else { Ok(total) }
 }
 
-/// The pools of `--default-addr-pool`; each subnet of theirs has this prefix.
+/// Builds the address pools of `--default-addr-pool`. `prefix` is the prefix length of the subnets to allocate from
+/// them.
 pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
     let pool = |subnet: &IpSubnet| {
         let refused = |reason: &str| Error::Flag {
@@ -117,14 +119,14 @@ pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
     subnets.iter().map(pool).collect()
 }
 
-/// Has the managers change what is said.
+/// Sends a settings change to the managers. Does nothing if the request is empty.
 pub async fn change(client: &mut Client, said: UpdateClusterRequest) -> Result<()> {
     if said == UpdateClusterRequest::default() {
         return Ok(());
     }
     let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(|cluster| cluster.identity.is_some());
-    // What a lone node was told would be gone with `swarm init`, which has flags for it.
+    // Reject this on a standalone node. `swarm init` would discard the settings, and has flags for them instead.
     let before = cluster.ok_or_else(|| {
         Error::NotConverged(
             "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
@@ -134,12 +136,12 @@ pub async fn change(client: &mut Client, said: UpdateClusterRequest) -> Result<(
     Ok(())
 }
 
-/// The request with all settings beside what is said: managers of releases before refuse one without.
+/// Adds the complete spec to a request, because managers on older versions reject a request without one.
 fn whole(said: UpdateClusterRequest, before: ClusterSpec) -> Result<UpdateClusterRequest> {
     Ok(UpdateClusterRequest { spec: Some(said.changed(before)?.into()), ..said })
 }
 
-/// Changes settings.
+/// Updates the settings of the swarm.
 pub async fn update(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     change(&mut client, args.settings.changes()).await?;
@@ -177,9 +179,10 @@ mod tests {
         assert_eq!(said.changes(), request);
         let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };
         let request = whole(request, before).unwrap();
-        // A leader of a release before takes all of `spec`, and knows nothing else.
+        // A leader on an older version applies all of `spec` and ignores the other fields.
         assert_eq!(request.spec, Some(ClusterSpec { rebalance: true, ..before }.into()));
-        // Of this one it takes what was said, whatever the rest is by now; and all of it from commands of releases before.
+        // A current leader applies only the given fields and keeps concurrent changes. From an older CLI, it applies
+        // the whole spec.
         let meanwhile = ClusterSpec { task_history: 9, ..before };
         assert_eq!(request.changed(meanwhile).unwrap(), ClusterSpec { rebalance: true, ..meanwhile });
         let older = UpdateClusterRequest { spec: Some(before.into()), ..UpdateClusterRequest::default() };

@@ -11,18 +11,18 @@ use crate::output::format;
 /// Arguments of `orca swarm unlock-key`.
 #[derive(Debug, clap::Args)]
 pub struct KeyArgs {
-    /// Print the key only
+    /// Only display the key
     #[arg(short, long)]
     quiet: bool,
-    /// Make a new one; managers that are off meanwhile open with the one before
+    /// Rotate unlock key; managers that are stopped during the rotation still need the previous key
     #[arg(long)]
     rotate: bool,
 }
 
-/// Starts the manager of this node, which waits for the key.
+/// Prompts for the unlock key and unlocks the manager on this node.
 pub async fn unlock(host: &Host) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    // Told before anybody is asked for a key.
+    // Check this first, to avoid prompting for a key that is not needed.
     if !client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked {
         let message = "swarm is not locked".into();
         return Err(Error::Daemon { message, code: None, missing: false });
@@ -32,7 +32,7 @@ pub async fn unlock(host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// Shows the key.
+/// Prints the unlock key, after rotating it if requested.
 pub async fn unlock_key(host: &Host, args: KeyArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let change = if args.rotate { UnlockKeyChange::Rotate } else { UnlockKeyChange::Keep };
@@ -48,12 +48,12 @@ pub async fn unlock_key(host: &Host, args: KeyArgs) -> Result<()> {
     format::write(&format!("{rotated}{}", instructions(&key)))
 }
 
-/// Changes the key; what it is now.
+/// Applies a change to the unlock key and returns the resulting key. It is empty if autolock is disabled.
 pub async fn change_key(client: &mut Client, change: UnlockKeyChange) -> Result<String> {
     Ok(client.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
 }
 
-/// What to do with it.
+/// Returns Docker's instructions for using and storing the unlock key.
 pub fn instructions(key: &str) -> String {
     format!(
         "To unlock a swarm manager after it restarts, run the `orca swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\n\

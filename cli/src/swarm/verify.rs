@@ -12,11 +12,12 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::table::Table;
 
-/// How often managers are asked until they all tell of one version: under writes they may be some entries apart.
+/// Maximum number of times to query the managers until all report the same version. During writes, they can be a few
+/// entries apart.
 const TURNS: usize = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Compares what all managers have of the cluster's state.
+/// Compares the state digests of all managers. Fails if they differ or if a manager does not respond.
 pub async fn verify(host: &Host) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
@@ -70,7 +71,7 @@ async fn ask(client: &Client, managers: &[Node]) -> Vec<Result<GetStateReply>> {
     join_all(asked).await
 }
 
-/// Whether all that have answered agree.
+/// Returns whether all managers that responded have the same value for `part`.
 fn is_same<T: PartialEq>(states: &[Result<GetStateReply>], part: impl Fn(&GetStateReply) -> T) -> bool {
     let mut parts = states.iter().flatten().map(part);
     let first = parts.next();

@@ -1,4 +1,4 @@
-//! `orca system audit`: who changed what in the cluster.
+//! `orca system audit`: shows who changed what in the cluster.
 
 use api::control::ReadJournalRequest;
 use api::types::Note;
@@ -15,13 +15,13 @@ use template::Value;
 /// Arguments of `orca system audit`.
 #[derive(Debug, clap::Args)]
 pub struct AuditArgs {
-    /// Only from this time on: 10m, 2026-01-02T15:04:05Z, Unix seconds
+    /// Show entries since a timestamp or relative time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only some: by=, kind=service|node|secret|config|network|task|cluster, name=
+    /// Filter output: by=, kind=service|node|secret|config|network|task|cluster, name=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }
@@ -32,7 +32,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[],
 };
 
-/// Lists what people have changed, the oldest first; as much of it as the managers keep.
+/// Lists the changes made by users that are still in the managers' audit log, oldest first.
 pub async fn audit(host: &Host, args: AuditArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["by", "kind", "name"])?;
     let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
@@ -53,7 +53,7 @@ pub async fn audit(host: &Host, args: AuditArgs) -> Result<()> {
     LISTING.print(&args.format, &rows)
 }
 
-/// What the managers have noted since then.
+/// Fetches the audit events since the given time from the managers.
 pub async fn journal(client: &mut Client, since: Timestamp) -> Result<Vec<Note>> {
     let request = ReadJournalRequest { since: Some(since.0), after: 0, follow: false };
     let mut stream = client.control.read_journal(request).await?.into_inner();
@@ -77,7 +77,7 @@ fn row(note: &Note) -> Value {
     Value::row(&row, Default::default())
 }
 
-/// `image a:1 -> a:2, environment`.
+/// Formats the changes in an audit event, such as `image a:1 -> a:2, environment`.
 fn changes(note: &Note) -> String {
     let mut told = Vec::new();
     let mut words = Vec::new();

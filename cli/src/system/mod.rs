@@ -1,4 +1,4 @@
-//! `orca system audit|prune|reset`: what is of no single object.
+//! `orca system audit|prune|reset`: commands that are not specific to one object.
 
 mod audit;
 mod prune;

@@ -12,23 +12,23 @@ use crate::{build, container, docker_config, image, network, terminal, volume};
 /// Arguments of `orca system prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Also images with names that no container uses
+    /// Remove all unused images, not just dangling ones
     #[arg(short, long)]
     all: bool,
-    /// Also anonymous volumes
+    /// Prune anonymous volumes
     #[arg(long)]
     volumes: bool,
-    /// Only what fits: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
+    /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
 
-/// Removes what nobody uses: containers first, as they are what uses the rest.
+/// Removes unused data. Containers are removed first, because they keep the other objects in use.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
-    // Everything is read before anything is removed.
+    // Validate all filters before removing anything.
     let is_age = |filter: &String| filter.starts_with("until=");
     if args.volumes && args.filter.iter().any(is_age) {
         let reason = "the filter until is not supported with --volumes: volumes are not pruned by age".into();
@@ -47,7 +47,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     if let Some(request) = volumes {
         reclaimed += volume::prune_now(&mut client, request).await?;
     }
-    // The build cache has no labels: when these are asked for it stays.
+    // The build cache has no labels, so skip it if there is a label filter.
     if args.filter.iter().all(is_age) {
         let ages = filters.iter().filter(|filter| is_age(filter)).cloned().collect();
         reclaimed += build::prune_cache(&mut client, ages).await?;
@@ -56,7 +56,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
 }
 
-/// What is to go, as Docker lists it.
+/// Returns the list of objects to be removed for the confirmation prompt, in Docker's wording.
 fn warning(args: &PruneArgs) -> String {
     let mut lines = vec!["all stopped containers", "all networks not used by at least one container"];
     if args.volumes {

@@ -16,12 +16,12 @@ use crate::terminal;
 /// Arguments of `orca system reset`.
 #[derive(Debug, Args)]
 pub struct ResetArgs {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
 
-/// Removes all that Orca has on this node, after asking.
+/// Removes all of Orca's data from this node, after prompting for confirmation.
 pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
     const QUESTION: &str =
         "This removes every container, network, volume and image of this node, and its desired state. Go on?";
@@ -39,7 +39,8 @@ pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
     Err(Error::Several(format!("these could not be removed:\n{}", left.join("\n"))))
 }
 
-/// A node's own end is not the cluster's: it leaves first, and what the cluster runs goes on elsewhere.
+/// Leaves the swarm, if this node is in one. A reset must only affect this node, so the swarm's services keep running
+/// on the other nodes.
 async fn leave(client: &mut Client) -> Result<()> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     if !swarm.cluster.is_empty() {
@@ -51,7 +52,8 @@ async fn leave(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Desired state first, or the manager would have made anew what the node removes.
+/// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the
+/// containers that the reset removes.
 async fn remove_services(client: &mut Client) -> Result<()> {
     loop {
         let services = client.control.list_services(ListServicesRequest { stack: None }).await?.into_inner().services;
@@ -72,7 +74,8 @@ async fn remove_services(client: &mut Client) -> Result<()> {
     }
 }
 
-/// A service that is of no stack; one that has just changed is asked for again, one that is gone is not missed.
+/// Removes a service that does not belong to a stack. Ignores a version conflict, because the caller retries, and a
+/// service that no longer exists.
 async fn withdraw(client: &mut Client, service: String, seen: u64) -> Result<()> {
     match client.control.remove_service(RemoveServiceRequest { service, seen }).await {
         Err(status) if !matches!(status.code(), Code::Aborted | Code::NotFound) => Err(status.into()),

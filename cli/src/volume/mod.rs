@@ -24,13 +24,13 @@ pub use prune::{PruneArgs, prune, prune_now, prune_request};
 /// Arguments of `orca volume ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only volumes that fit, such as dangling=true or label=KEY
+    /// Provide filter values, such as dangling=true or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only names
+    /// Only display volume names
     #[arg(short, long)]
     quiet: bool,
-    /// table, json, or a Go template; "table TEMPLATE" has headers
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }
@@ -38,29 +38,29 @@ pub struct ListArgs {
 /// Arguments of `orca volume create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Driver: local
+    /// Specify volume driver name (only local is supported)
     #[arg(short, long, default_value = "local")]
     driver: String,
-    /// Label: KEY[=VALUE]
+    /// Set metadata for a volume
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Option of the local driver: type, o, device
+    /// Set options of the local driver: type, o, device
     #[arg(short, long = "opt", value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Name, as older scripts give it
+    /// Specify volume name (legacy form of the positional argument)
     #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with = "name")]
     named: Option<String>,
-    /// Name
+    /// Name of the volume
     name: Option<String>,
 }
 
 /// Arguments of `orca volume inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// json, or a Go template
+    /// Format output using 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Volumes
+    /// Volumes to inspect
     #[arg(required = true)]
     volumes: Vec<String>,
 }
@@ -68,10 +68,10 @@ pub struct InspectArgs {
 /// Arguments of `orca volume rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// A volume that is not there is no failure
+    /// Do not error if a volume does not exist
     #[arg(short, long)]
     force: bool,
-    /// Volumes
+    /// Volumes to remove
     #[arg(required = true)]
     volumes: Vec<String>,
 }
@@ -82,7 +82,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("Name", "VOLUME NAME")],
 };
 
-/// Lists volumes by name.
+/// Lists volumes, sorted by name.
 pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["dangling", "driver", "label", "name"])?;
     let dangling = filters.switch("dangling")?;
@@ -98,7 +98,7 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     print(volumes, &format, args.quiet)
 }
 
-/// Prints volumes by name; with `quiet` the names alone, unless a format was asked for.
+/// Prints volumes, sorted by name. With `quiet` and the default format, prints only the names.
 pub fn print(mut volumes: Vec<Volume>, format: &Format, quiet: bool) -> Result<()> {
     volumes.sort_by(|a, b| natural(&a.name).cmp(&natural(&b.name)));
     let rows: Vec<Value> = volumes.iter().map(|volume| Value::row(&row(volume), labels(volume))).collect();
@@ -112,7 +112,7 @@ fn labels(volume: &Volume) -> BTreeMap<String, String> {
     volume.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Docker's keys for one volume.
+/// Returns the table row of a volume, with Docker's field names.
 pub fn row(volume: &Volume) -> Json {
     json!({
         "Availability": "N/A",
@@ -128,7 +128,7 @@ pub fn row(volume: &Volume) -> Json {
     })
 }
 
-/// Makes a volume and prints its name.
+/// Creates a volume and prints its name.
 pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
     crate::container::mounts::driver(&args.driver).map_err(|reason| Error::Flag {
         flag: "--driver",
@@ -143,13 +143,13 @@ pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
     format::write(&format!("{}\n", volume.into_inner().name))
 }
 
-/// Prints an array with one object a volume, in Docker's shape.
+/// Prints a JSON array with one object per volume, in Docker's format.
 pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     inspect::each(args.format.as_deref(), &args.volumes, async |name| find(&mut client, name).await).await
 }
 
-/// Docker's object for the volume of a name.
+/// Looks up a volume and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let volume = client.node.inspect_volume(InspectVolumeRequest { volume: name.to_owned() }).await?.into_inner();
     let options: BTreeMap<&String, &String> = volume.options.iter().collect();
@@ -165,7 +165,7 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     }))
 }
 
-/// Removes volumes that no container uses.
+/// Removes the given volumes. A volume that a container uses cannot be removed.
 pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;

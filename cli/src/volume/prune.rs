@@ -14,18 +14,18 @@ use crate::terminal;
 /// Arguments of `orca volume prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Volumes with names too, not only anonymous ones
+    /// Remove all unused volumes, not just anonymous ones
     #[arg(short, long)]
     all: bool,
-    /// Only volumes that fit: label=KEY[=VALUE], label!=KEY[=VALUE], all=true
+    /// Provide filter values: label=KEY[=VALUE], label!=KEY[=VALUE], all=true
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
 
-/// Removes volumes that no container uses.
+/// Removes unused volumes after prompting for confirmation.
 pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, false)?;
     let request = prune_request(args.all, &filters)?;
@@ -39,12 +39,13 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
 }
 
-/// Removes volumes and lists their names; how many bytes that gave.
+/// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.
 pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) -> Result<u64> {
-    // In this order: whose volume is not newer than these is among the services, or has none any more.
+    // List volumes before services. The service that owns any volume up to `newest` is then either in the list or
+    // already removed.
     let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
-    // Without managers nobody knows; what services have left stays then.
+    // If no manager responds, the services are unknown, so all volumes left by services are kept.
     if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
         request.places = reply.into_inner().services.into_iter().filter_map(place).collect();
         request.newest = Some(newest);
@@ -54,15 +55,16 @@ pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) ->
     Ok(reply.reclaimed)
 }
 
-/// The places of a service whose next containers take volumes over; none of one that is being removed.
+/// Returns the slots of a service whose volumes must be kept for its next containers. Returns `None` if the service is
+/// being removed.
 fn place(service: api::types::Service) -> Option<VolumePlace> {
     let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
-    // Where nodes take the place of slots, each has one.
+    // A global service has no slots and runs one task per node.
     let replicas = service.spec.mode.slots().unwrap_or(1);
     Some(VolumePlace { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
 }
 
-/// Which volumes may go.
+/// Builds a prune request from `--all` and the `--filter` flags.
 pub fn prune_request(all: bool, filters: &[String]) -> Result<PruneVolumesRequest> {
     let filters = Filters::parse(filters, &["all", "label", "label!"])?;
     let switch = filters.switch("all")?;

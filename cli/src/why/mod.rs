@@ -1,4 +1,4 @@
-//! `orca why`: the state of a service, a task or a node in words.
+//! `orca why`: explains the state of a service, task or node in plain text.
 
 mod node;
 mod pulls;
@@ -19,12 +19,12 @@ use crate::{service, system};
 /// Arguments of `orca why`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A service, a task or a node: its name or id
+    /// Name or ID of a service, task or node
     #[arg(value_name = "SERVICE|TASK|NODE")]
     name: String,
 }
 
-/// What there is to know.
+/// The cluster state on which the explanations are based.
 #[derive(Default)]
 struct Known {
     services: Vec<Service>,
@@ -32,11 +32,11 @@ struct Known {
     tasks: Vec<Task>,
     journal: Vec<Note>,
     waiting: BTreeMap<String, String>,
-    /// How far the images are that tasks wait for.
+    /// Descriptions of the image pulls that tasks are waiting for.
     pulls: BTreeMap<TaskId, String>,
 }
 
-/// Explains.
+/// Prints an explanation of the state of the named service, task or node.
 pub async fn why(host: &Host, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let services = service::all(&mut client, None).await?;
@@ -67,7 +67,8 @@ pub async fn why(host: &Host, args: Args) -> Result<()> {
 }
 
 impl Known {
-    /// Whether a task has this name or id, or the place that is called so.
+    /// Returns whether `name` is the task's name, a prefix of its ID, or the name of the slot that it currently
+    /// occupies.
     fn is_meant(&self, task: &Task, name: &str) -> bool {
         let place = || self.service_of(task).map(|service| service::short_name(service, task));
         let is_named = task.name == name || task.id.to_string().starts_with(name);
@@ -107,7 +108,7 @@ impl Known {
         self.services.iter().find(|service| service.id == task.service)
     }
 
-    /// Whether the node was drained at that time; it may be active again.
+    /// Returns whether the node was drained at the time `at`, even if it is active again now.
     fn was_drained(&self, node: &Node, at: Timestamp) -> bool {
         let id = node.id.to_string();
         let later = self.journal.iter().filter(|note| note.id == id && note.at > at.0);
@@ -115,7 +116,7 @@ impl Known {
         before.map_or(node.spec.availability.word(), String::as_str) == Availability::Drain.word()
     }
 
-    /// The task before it in its place, if it is still known.
+    /// Returns the previous task in the same slot, if it is still in the task history.
     fn before(&self, task: &Task) -> Option<&Task> {
         let is_before = |other: &&Task| {
             other.service == task.service
@@ -125,7 +126,7 @@ impl Known {
         self.tasks.iter().filter(is_before).max_by_key(|other| other.meta.created_at)
     }
 
-    /// Why it is no longer where the task before it was.
+    /// Explains why a task is on a different node than its predecessor. Returns `None` if it did not move.
     fn moved(&self, task: &Task) -> Option<String> {
         let before = self.before(task)?;
         let node = self.nodes.iter().find(|node| Some(node.id) == before.node && before.node != task.node)?;
@@ -142,7 +143,7 @@ impl Known {
         Some(format!("it came from node {}, {reason}", node.description.hostname))
     }
 
-    /// One task in a sentence.
+    /// Describes the state of a task in one sentence.
     fn task(&self, task: &Task) -> String {
         let node = self.nodes.iter().find(|node| Some(node.id) == task.node);
         let place = match (node, task.node) {
@@ -163,7 +164,7 @@ impl Known {
         if let Some(error) = &status.error {
             add(error);
         }
-        // Of a container that runs the message may say why it does so again.
+        // For a running container, the status message may explain why it was restarted.
         let runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Running);
         let says_more = status.state < TaskState::Running || runs && status.message != "running";
         if let Some(pull) = self.pulls.get(&task.id) {
@@ -224,7 +225,7 @@ mod tests {
         Node::new(NodeId::from_random(number), Meta::default(), description, NodeState::Ready)
     }
 
-    /// A task of `web`.
+    /// Returns a task of the service `web`.
     pub fn task(number: u128, slot: u32, node: Option<NodeId>) -> Task {
         let id = TaskId::from_random(number);
         Task {
@@ -247,7 +248,8 @@ mod tests {
         }
     }
 
-    /// `web` on two nodes; its task has gone from the first to the second.
+    /// Returns the reason given for a task of `web` that moved from `host1` to `host2`, after applying `change` to the
+    /// cluster state.
     fn moved(change: impl FnOnce(&mut Known)) -> String {
         let (first, second) = (node(1, "host1"), node(2, "host2"));
         let mut before = task(1, 1, Some(first.id));
@@ -281,7 +283,7 @@ mod tests {
         assert_eq!(moved(unfit), "which it no longer fits");
         let drain = |known: &mut Known| known.nodes[0].spec.availability = Availability::Drain;
         assert_eq!(moved(drain), "which was drained");
-        // By now it is active again; or it has been drained since.
+        // Only the availability at the time of the move matters, not a later change.
         let was_drained = |known: &mut Known| {
             known.journal = vec![turn(known, 4, "drain", "active"), turn(known, 6, "active", "drain")];
         };
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(moved(is_drained), "as tasks are spread better so");
     }
 
-    /// One that the kernel has killed.
+    /// Returns the status of an OOM-killed container.
     fn container(phase: ContainerPhase, restart_count: u32) -> ContainerStatus {
         ContainerStatus {
             id: ContainerId::from_random([1; 32]),

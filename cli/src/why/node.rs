@@ -1,4 +1,5 @@
-//! A node in words: since when it is as it is, who wanted that, what has left it, what fills it.
+//! Explains the state of a node: when and by whom it was changed, which tasks moved away, and what reserves its
+//! resources.
 
 use std::fmt::Write;
 
@@ -9,10 +10,10 @@ use crate::clock;
 use crate::node::{TWINS, twin};
 use crate::output::human;
 
-/// How many of those that take most are named.
+/// The number of tasks to list when a resource is nearly exhausted, largest reservation first.
 const LARGEST: usize = 3;
 
-/// Explains a node by its tasks, those that have left it among them, and the managers' journal.
+/// Explains the state of a node from its current and former tasks and the audit log.
 pub fn explain(node: &Node, nodes: &[Node], tasks: &[Task], journal: &[Note]) -> String {
     let ago = |at: Timestamp| human::ago(at, clock::now());
     let id = node.id.to_string();
@@ -60,7 +61,7 @@ pub fn explain(node: &Node, nodes: &[Node], tasks: &[Task], journal: &[Note]) ->
     text
 }
 
-/// The task that is elsewhere instead of this one.
+/// Returns the task that replaced `task` on another node.
 fn successor<'a>(task: &Task, tasks: &'a [Task]) -> Option<&'a Task> {
     let is_next = |other: &&Task| {
         other.service == task.service
@@ -72,12 +73,13 @@ fn successor<'a>(task: &Task, tasks: &'a [Task]) -> Option<&'a Task> {
     tasks.iter().find(is_next).filter(|next| next.node != task.node && !task.is_live())
 }
 
-/// The name without the part that changes from task to task.
+/// Returns the name of a task without its ID suffix.
 fn short(task: &Task) -> &str {
     task.name.strip_suffix(&format!(".{}", task.id)).unwrap_or(&task.name)
 }
 
-/// What is reserved, and by whom when that is most of it.
+/// Describes the reserved resources of a node. If at least 90% of a resource is reserved, also lists the tasks that
+/// reserve the most.
 fn fill(node: &Node, tasks: &[&Task]) -> String {
     let reserved = |task: &Task| task.spec.container.resources.reservations.clone();
     let cpus = |task: &Task| reserved(task).nano_cpus;

@@ -1,4 +1,4 @@
-//! Images that tasks wait for: how far each has come, as the task's node tells who asks.
+//! Queries nodes for the progress of the image pulls that their tasks are waiting for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,11 +13,12 @@ use crate::client::Client;
 use crate::output::human;
 use crate::registry::shown;
 
-/// How many nodes are asked at once, and how long one may take: to know more is not worth a longer wait.
+/// Maximum number of nodes to query concurrently.
 const AT_ONCE: usize = 16;
+/// Timeout per node. Pull progress is optional detail and not worth a longer wait.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What is said of these tasks; nothing of those whose nodes do not answer, or are of a release before.
+/// Returns a description of each task's image pull. Omits tasks whose node does not respond or runs an older version.
 pub async fn ask<'a>(
     client: &Client,
     tasks: impl Iterator<Item = &'a Task> + Clone,
@@ -50,7 +51,7 @@ pub async fn ask<'a>(
     found.collect()
 }
 
-/// `pulling web:2 (34MB of 200MB, from node b)`.
+/// Describes a pull, such as `pulling web:2 (34MB of 200MB, from node b)`.
 fn words(image: &str, pull: &ImagePull, nodes: &[Node]) -> String {
     let place = |host: &String| {
         let is_there = |node: &&Node| {

@@ -1,4 +1,4 @@
-//! Terminals and pipes joined to containers.
+//! Tests for attaching terminals and pipes to containers.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,7 +12,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::support::{Node, PATIENCE};
 
-/// `orca` on a terminal of its own.
+/// An `orca` process running on a dedicated pseudo-terminal.
 pub struct Session {
     master: OwnedFd,
     child: Child,
@@ -37,7 +37,7 @@ impl Session {
         std::thread::spawn(move || {
             let mut reader = File::from(reader);
             let mut buffer = [0; 4096];
-            // The other end's last close is an error on this one.
+            // Reading the master fails once the last slave descriptor is closed.
             while let Ok(count @ 1..) = reader.read(&mut buffer) {
                 sink.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
@@ -57,7 +57,7 @@ impl Session {
         }
     }
 
-    /// As a terminal's window does; who has no controlling terminal is told by a signal of ours.
+    /// Resizes the terminal. Sends SIGWINCH explicitly, because the child has no controlling terminal.
     fn resize(&self, rows: u16, columns: u16) {
         size(&self.master, rows, columns);
         let pid = rustix::process::Pid::from_child(&self.child);
@@ -73,7 +73,7 @@ fn size(master: &OwnedFd, rows: u16, columns: u16) {
     tcsetwinsize(master, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
 }
 
-/// Runs `orca` with this on its standard input.
+/// Runs `orca` with `input` on its standard input.
 fn fed(node: &Node, args: &[&str], input: &[u8]) -> Output {
     let mut command = node.orca_command(args);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -133,7 +133,7 @@ fn pipes_are_joined_to_what_runs_and_to_what_is_started() {
     for (run, verb) in [&["attach", "echoes"][..], &["start", "-ai", "echoes"]].into_iter().enumerate() {
         std::thread::scope(|scope| {
             let first = scope.spawn(|| fed(&node, verb, b"it\n"));
-            // The end of a client's input is not that of a container that was started without it.
+            // EOF from a client does not close the stdin of a container that was started detached.
             node.wait_for("it has read", || node.ok(&["logs", "echoes"]).matches("got it").count() == run + 1);
             assert_eq!(fed(&node, &["attach", "echoes"], b"more\n").stdout, b"and more\n", "{verb:?}");
             let output = first.join().unwrap();
@@ -191,7 +191,7 @@ fn signals_are_passed_on_unless_they_are_not_to_be() {
         rustix::process::kill_process(pid, signal).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(11), "{name}");
     }
-    // Who asks a process to end that does not heed it is let go.
+    // Repeated SIGINT detaches the client from a process that ignores the signal.
     let mut run = node.orca_command(&["run", "--name", "deaf", "busybox", "sh", "-c", "echo ready; exec sleep 1000"]);
     let mut child = run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
@@ -245,7 +245,7 @@ fn limits_are_changed_as_it_runs_and_stay_so() {
     assert!(limit(&node).contains(" / 100MiB"));
     let error = node.fails(2, &["exec", "limited", "sh", "-c", "sleep 5 & sleep 5 & sleep 5 & sleep 5 & wait"]);
     assert!(error.contains("fork"), "the limit of processes: {error}");
-    // Period and quota take the place of --cpus only where that was not given.
+    // `--cpu-period` and `--cpu-quota` are accepted only if `--cpus` was not set.
     let error = node.fails(1, &["update", "--cpu-quota", "20000", "limited"]);
     assert!(error.contains("cpu_quota"), "{error}");
     node.ok(&["run", "-d", "--name", "timed", "busybox", "sleep", "1000"]);
@@ -268,7 +268,7 @@ fn limits_are_changed_as_it_runs_and_stay_so() {
     assert!(limit(&node).contains(" / 50MiB"));
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", "limited"])).unwrap();
     assert_eq!(state[0]["HostConfig"]["RestartPolicy"]["MaximumRetryCount"], 3);
-    // 0 takes a limit away, also from what runs.
+    // A value of 0 removes a limit, even from a running container.
     node.ok(&["update", "-m", "0", "--pids-limit", "0", "--cpus", "0", "limited"]);
     assert!(!limit(&node).contains(" / 50MiB"));
     node.ok(&["exec", "limited", "sh", "-c", "sleep 0.1 & sleep 0.1 & sleep 0.1 & sleep 0.1 & wait"]);
@@ -281,7 +281,7 @@ fn the_last_words_of_an_exec_wait_for_who_reads_late() {
     let script = "dd if=/dev/zero bs=64k & sleep 2; kill -9 $!; wait; echo the end >&2";
     let mut exec = node.orca_command(&["exec", "box", "sh", "-c", script]);
     let exec = exec.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // As a pager that somebody looks at, for longer than a shim waits for what processes have left behind.
+    // Stall like a pager, for longer than the shim waits for the output of leftover processes.
     std::thread::sleep(Duration::from_secs(14));
     let said = String::from_utf8(exec.wait_with_output().unwrap().stderr).unwrap();
     assert!(said.ends_with("the end\n"), "{said}");
@@ -318,7 +318,7 @@ fn pipes_that_do_not_block_lose_nothing() {
         rustix::io::ioctl_fionbio(&input, true).and(rustix::io::ioctl_fionbio(&output, true)).unwrap();
         let mut child = node.orca_command(verb).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
         let (mut shown, mut text) = (BufReader::new(shown), String::new());
-        // By now it has found its input empty, and soon it finds its output full.
+        // After the first line the client has hit an empty stdin, and it will soon hit a full stdout.
         shown.read_line(&mut text).unwrap();
         feed.write_all(b"late\n").unwrap();
         drop(feed);

@@ -1,8 +1,9 @@
-//! Managers that need a key when they start.
+//! Tests for autolock: managers that need an unlock key to start.
 
 use crate::cluster::{node_ls, start, with_busybox};
 use crate::hosts::Cluster;
 
+/// Returns the line of a host's Raft key file that says whether the key is wrapped.
 fn kind(cluster: &Cluster, number: usize) -> String {
     let text = std::fs::read_to_string(cluster.host(number).data_dir().join("raft/key")).unwrap();
     text.lines().nth(1).unwrap().to_owned()
@@ -25,9 +26,9 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     for number in [2, 3] {
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
     }
-    // Every manager's key is wrapped, and the unlock key is on no disk.
+    // Every manager's Raft key is wrapped, and the unlock key is not stored on any disk.
     cluster.wait_for("all are locked", || (1..=3).all(|number| kind(&cluster, number) == "kind wrapped"));
-    // So is the node's own; its agent has another one, with which it is a worker.
+    // The manager's node key is wrapped too. Its agent uses a separate key with the worker role.
     let own = |cluster: &Cluster, number: usize| cluster.host(number).data_dir().join("swarm/key.pem").exists();
     cluster.wait_for("no disk has the key of a manager", || (1..=3).all(|number| !own(&cluster, number)));
     let digits = key.trim().trim_start_matches("ORCAKEY-1-").to_owned();
@@ -43,7 +44,7 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     cluster.kill_daemon(1);
     cluster.start_daemon(1);
     let first = cluster.host(1);
-    // It says so, and its containers do not notice.
+    // The manager reports that it is locked, and its containers are unaffected.
     assert!(first.ok(&["info"]).contains(" Swarm: locked\n  Opens With: orca swarm unlock\n"));
     let locked = "Swarm is encrypted and needs to be unlocked before it can be used";
     for words in
@@ -57,7 +58,7 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
         !first.ok(&["info"]).contains("  Error: ")
             && node_ls(cluster.host(2)).contains(&"host1 Ready Active Unreachable".into())
     });
-    // Nothing but the key opens it.
+    // Only the correct key unlocks the manager.
     assert!(unlock(&cluster, 1, "").contains("it is no key"));
     assert!(unlock(&cluster, 1, &format!("ORCAKEY-1-{}", "1".repeat(50))).contains("invalid key"));
     assert!(first.ok(&["info"]).contains(" Swarm: locked"));
@@ -67,19 +68,19 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     };
     cluster.wait_for("all are there", || names(&cluster));
     assert_eq!(cluster.host(1).ok(&["inspect", "-f", "{{.State.Pid}}", id.trim()]), pid);
-    // A rotated key is the one from then on.
+    // After a rotation, only the new key is valid.
     let wrapped = |cluster: &Cluster| std::fs::read(cluster.host(1).data_dir().join("raft/key")).unwrap();
     let before = wrapped(&cluster);
     let next = cluster.host(1).ok(&["swarm", "unlock-key", "-q", "--rotate"]);
     assert_ne!(next, key);
-    // The file is written anew a moment later; the bytes say when.
+    // The key file is rewritten asynchronously, so wait for its content to change.
     cluster.wait_for("it is locked anew", || wrapped(&cluster) != before);
     cluster.kill_daemon(1);
     cluster.start_daemon(1);
     assert!(unlock(&cluster, 1, &key).contains("invalid key"));
     assert_eq!(unlock(&cluster, 1, &next), "");
     cluster.wait_for("all are there", || names(&cluster));
-    // And none is needed when managers are not locked any more.
+    // No key is needed once autolock is disabled.
     cluster.host(1).ok(&["swarm", "update", "--autolock=false"]);
     assert!(cluster.host(1).fails(&["swarm", "unlock-key"]).contains("no unlock key is set"));
     cluster.wait_for("all are open", || {

@@ -1,4 +1,4 @@
-//! Bad input gets one clear error, a non-zero exit, and leaves nothing behind.
+//! Tests that invalid input produces one clear error and a non-zero exit code, and leaves nothing behind.
 
 use crate::support::Node;
 
@@ -52,7 +52,7 @@ fn words_that_the_kernel_or_docker_would_refuse() {
     }
     node.ok(&["run", "--rm", "-h", &long[..64], "busybox", "true"]);
     node.ok(&["network", "create", "n"]);
-    // Nobody reads what is said: the exit code tells all the same.
+    // The exit code is still correct when stderr is a closed pipe.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let status = node.orca_command(&["inspect", "nobody"]).stderr(writer).status().unwrap();
@@ -128,7 +128,7 @@ fn files_that_cannot_be_read_are_named() {
     assert_eq!(node.ok(&["ps", "-aq"]), "", "nothing is left");
 }
 
-/// A root file system whose links lead to a file of the host, and what a container must not make of that.
+/// Script that builds a root file system whose symlinks point to a host directory (`$1`) and archives it as `$2`.
 const TRAPS: &str = r#"
     set -e; root=$(mktemp -d); mkdir -p $root/bin $root/etc $root/tmp; up=../../../../../../../../../../..
     cp "$(command -v busybox)" $root/bin/busybox
@@ -184,7 +184,8 @@ fn an_archive_that_leads_out_of_the_root_is_refused() {
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
 
-/// A tar of files (content "file") and symbolic links, with names that no honest archiver would write.
+/// Writes a tar archive without validating entry names. An entry with the content `file` is a regular file. Any other
+/// content is a symlink target.
 fn write_tar(path: &std::path::Path, entries: &[(&str, &str)]) {
     let mut out = Vec::new();
     for (name, content) in entries {

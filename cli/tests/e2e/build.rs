@@ -1,4 +1,4 @@
-//! `orca build`: Dockerfiles, their cache, and what is wrong with them.
+//! Tests for `orca build`: Dockerfiles, the build cache and error reporting.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::attach::Session;
 use crate::support::Node;
 
-/// A node with busybox, and a context of these files.
+/// Starts a node with busybox and writes `files` to the build context `ctx`.
 fn context(files: &[(&str, &str)]) -> Node {
     let node = Node::start().with_busybox();
     for (name, text) in files {
@@ -21,7 +21,7 @@ fn inspect(node: &Node, image: &str) -> Value {
     serde_json::from_str::<Value>(&node.ok(&["image", "inspect", image])).unwrap()[0].take()
 }
 
-/// Builds, which must succeed; what was told on the way.
+/// Runs a build, asserts that it succeeds, and returns its progress output.
 fn build(node: &Node, args: &[&str]) -> String {
     let output = node.orca(&[&["build", "--progress", "plain"], args].concat());
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -49,26 +49,27 @@ fn stages_are_built_cached_and_run() {
         (Some("user"), Some("y"), Some("m"))
     );
     assert!(config["Volumes"].get("/data/v").is_some() && config["ExposedPorts"].get("80/tcp").is_some());
-    // busybox, the copied file, the text, the command; what edits the configuration adds no layer.
+    // One layer each for busybox, the copied file, the heredoc and `RUN`. Instructions that only edit the config add no
+    // layer.
     assert_eq!(image["RootFS"]["Layers"].as_array().unwrap().len(), 4, "{image}");
     assert_eq!(node.ok(&["run", "--rm", "--entrypoint", "stat", "app:1", "-c", "%a %U", "/data/out"]), "600 user\n");
 
     let told = build(&node, &["-t", "app:3", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
     assert!(!told.contains("building 2") && told.matches("CACHED").count() >= 6, "{told}");
     assert_eq!(inspect(&node, "app:3")["Id"], image["Id"]);
-    // Another content, and only what depends on it is done again.
+    // When a file changes, only the steps that depend on it are rebuilt.
     node.file("ctx/src/a.txt", "other\n");
     let told = build(&node, &["-t", "app:4", "--build-arg", "V=2", "ctx"]);
     assert!(told.contains("building 2"), "{told}");
     assert_eq!(node.ok(&["run", "--rm", "app:4"]), "other\nvalue b\n");
-    // No container of a build is left or listed, and no image beside those that have names.
+    // A build leaves no containers and no dangling images.
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     assert!(!node.ok(&["images"]).contains("<none>"));
     assert!(node.ok(&["buildx", "du"]).contains("Reclaimable"));
     assert!(node.ok(&["builder", "prune", "-af"]).contains("Total:"));
     let told = build(&node, &["-q", "--target", "builder", "ctx"]);
     assert_eq!(told, "");
-    // What is compiled to the same leaves alone the steps that only take the result, and the image.
+    // If a stage produces identical output, the steps that consume it stay cached and the image ID does not change.
     let file = "FROM busybox AS b\nCOPY src /src\nRUN grep -v ^# /src/code > /program\nFROM busybox\nCOPY --from=b /program /\n\
         RUN --mount=type=bind,from=b,source=/program,target=/p cat /p; echo la''ter\n";
     node.file("ctx/Dockerfile", file);
@@ -85,7 +86,7 @@ fn stages_are_built_cached_and_run() {
     let has = |field: &str, value: Value| told.iter().any(|line| line["vertexes"][0][field] == value);
     assert!(has("name", "[b 2/3] COPY src /src".into()) && has("cached", true.into()), "{told:?}");
     assert!(told.iter().any(|line| line["logs"][0]["data"].is_string()), "{told:?}");
-    // A trigger takes from a stage of the file that is built, whether or not anything else needs it.
+    // An `ONBUILD` trigger can copy from a stage of the current Dockerfile, even if nothing else uses that stage.
     node.file("ctx/Dockerfile", "FROM busybox\nONBUILD COPY --from=build /made /taken\n");
     build(&node, &["-t", "base", "ctx"]);
     node.file("ctx/Dockerfile", "FROM busybox AS build\nRUN echo made > /made\nFROM base\n");
@@ -127,7 +128,7 @@ fn mounts_secrets_networks_and_ignored_files() {
     let own = ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
     let told = build(&node, &own);
     assert!(told.contains("forge has 1 arg") && told.contains("then late"), "{told}");
-    // By default it has a network of its own, with what is published and nothing else of the node.
+    // By default a build step has a separate network, from which only the node's published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
     node.wait_for("both answer", || {
@@ -150,7 +151,8 @@ fn mounts_secrets_networks_and_ignored_files() {
     assert_eq!(String::from_utf8_lossy(&files.stdout), "", "a secret is on disk");
 }
 
-/// A user who has another number in each stage, a program below a RUN, a shell that makes files, and who may mount.
+/// Dockerfile that covers a user with a different UID in each stage, a `RUN` heredoc with a shebang, a custom `SHELL`,
+/// and `--security=insecure`.
 const FORMS: &str = "FROM busybox AS other\nRUN echo app:x:7:7::/:/bin/sh >> /etc/passwd\nCOPY --link --chown=app a/b/in /owned\n\
     FROM busybox\nMAINTAINER Ann\nRUN echo app:x:8:8::/:/bin/sh >> /etc/passwd\nCOPY --link --chown=app a/b/in /owned\n\
     COPY --from=other /owned /first\nCOPY --parents --exclude=a/*.md a /kept/\nRUN <<EOT\n#!/bin/cat\nof a program\nEOT\n\
@@ -165,7 +167,7 @@ fn forms_of_run_and_flags_of_copy() {
     let script = "stat -c %u /owned /first; find /kept -type f; test -e '/two words' -a -e /by-the-shell && echo made";
     assert_eq!(node.ok(&["run", "--rm", "forms", "sh", "-c", script]), "8\n7\n/kept/a/b/in\nmade\n");
     assert_eq!(inspect(&node, "forms")["Author"], "Ann");
-    // A step whose mounts are others is another step.
+    // A step's mounts are part of its cache key.
     let with = |name: &str| {
         let file = format!("FROM busybox\nRUN --mount=type=secret,id=s,env={name} echo \"says $WORD\"\n");
         node.file("ctx/Dockerfile", &file);
@@ -173,14 +175,14 @@ fn forms_of_run_and_flags_of_copy() {
     };
     assert!(!with("OTHER").contains("says 1"));
     assert!(with("WORD").contains("says 1"));
-    // On a terminal the steps are drawn over what was there.
+    // On a terminal, the progress display is redrawn in place.
     let tty = ["build", "--progress", "tty", "--secret", "id=s,env=NO_COLOR", "ctx"];
     let session = Session::of(node.orca_command(&tty));
     session.wait_for("A\x1b[J[+] Building ");
     session.wait_for(" => [2/2] RUN --mount=type=secret,id=s,env=WORD");
     assert_eq!(session.code(), Some(0));
     assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is no terminal"));
-    // A variable has what the secret has, to the last byte, also where there is no shell.
+    // A secret passed as an environment variable is byte-exact, even in an image without `/bin/sh`.
     node.file("word", "two\n\n");
     let run = r#"RUN --mount=type=secret,id=s,env=WORD ["/busybox", "sh", "-c", "echo has ${#WORD}"]"#;
     node.file("ctx/Dockerfile", &format!("FROM scratch\nCOPY --from=busybox /bin/busybox /\n{run}\n"));
@@ -236,7 +238,8 @@ fn what_is_wrong_is_told_with_its_line() {
     assert!(told.contains("rule/from-as-casing/\n'as' and") && told.contains("   2 | >>> CMD sleep 1\n"), "{told}");
     assert!(node.fails(1, &["build", "-t", "BAD NAME", "ctx"]).contains("--tag"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
-    // Nobody's container is taken for a build's, which no list shows and the next daemon removes.
+    // A user's container cannot pose as a build container, which is hidden from listings and removed at the next daemon
+    // start.
     assert!(node.fails(125, &["create", "-l", "io.orca.build=x", "busybox"]).contains("io.orca.build"));
     node.file("ctx/Dockerfile", "FROM busybox\nLABEL io.orca.build=x\n");
     node.ok(&["build", "-q", "-t", "marked", "ctx"]);
@@ -264,7 +267,7 @@ fn archives_texts_and_outputs() {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
-    // The same digest twice, though everything is done again.
+    // With `SOURCE_DATE_EPOCH`, a rebuild without the cache yields the same digest.
     let (time, later) = ("1700000000", "1700000001");
     let first = epoch(time, &["--no-cache", "-t", "r", "--iidfile", "id", "--metadata-file", "meta", "ctx"]);
     let from_files = node.file("F", "FROM more\n");
@@ -274,7 +277,7 @@ fn archives_texts_and_outputs() {
     assert_eq!(first, epoch(time, &["--no-cache", "-t", "r", "ctx"]));
     node.file("ctx/x/inner", "inner");
     assert_eq!(files_first, epoch(time, &from_files));
-    // What a build of another time has left in the cache is not of this one.
+    // Cache entries from a build with a different `SOURCE_DATE_EPOCH` are not reused.
     assert_ne!(first, epoch(later, &["--no-cache", "ctx"]));
     assert_eq!(first, epoch(time, &["-t", "r", "ctx"]));
     assert_eq!(std::fs::read_to_string(files.join("id")).unwrap(), first.trim());
@@ -290,7 +293,7 @@ fn archives_texts_and_outputs() {
     node.ok(&["build", "-q", "-t", "kept:1", "-o", "type=oci,dest=a.tar", "ctx"]);
     assert!(node.fails(1, &["image", "inspect", "kept:1"]).contains("No such image"));
     assert!(node.ok(&["load", "-i", "a.tar"]).contains("kept:1"));
-    // An archive, and a Dockerfile alone, on standard input.
+    // Standard input can supply a context archive or just a Dockerfile.
     tar(&["-C", "ctx", "-cf", "ctx.tar", "."]);
     let piped = |bytes: &[u8], args: &[&str]| {
         let mut command = node.orca_command(&[&["build", "-q"], args].concat());
@@ -300,7 +303,8 @@ fn archives_texts_and_outputs() {
     };
     let output = piped(&std::fs::read(files.join("ctx.tar")).unwrap(), &["-t", "t", "-"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    // Its files become root's. What is ignored is away, and a link to it has its content.
+    // Files from the archive are owned by root. Ignored files are omitted, but a hard link to an ignored file keeps its
+    // content.
     let seen = "test $(stat -c %u /plain)$(cat /all/link)$(ls /all | wc -l) = 0content2";
     node.file("tar/Dockerfile", &format!("FROM busybox\nADD plain /\nCOPY . /all\nRUN {seen}\n"));
     node.file("tar/.dockerignore", "dir\nDockerfile\n.dockerignore\n");
@@ -331,7 +335,7 @@ fn archives_texts_and_outputs() {
         ],
     );
     assert_eq!(node.ok(&["run", "--rm", "named", "cat", "/inner"]), "inner", "{told}");
-    // An image of a layout, which the node has no part of any more.
+    // Use an image from an OCI layout after all its content was pruned from the node.
     node.file("L", "FROM scratch\nCOPY x/inner /only\n");
     node.ok(&["build", "-q", "-t", "laid:1", "-o", "type=oci,dest=l.tar", "-f", "L", "ctx"]);
     node.ok(&["builder", "prune", "-af"]);
@@ -365,7 +369,7 @@ fn a_build_that_is_killed_leaves_nothing() {
     node.wait_for("its container is gone", || running(&node) == 0);
     assert_eq!(mounted(&node), 0);
     assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
-    // A client that goes away ends its build.
+    // The build is cancelled when its client disconnects.
     let mut child = node.orca_command(&["build", "ctx"]).stderr(Stdio::null()).spawn().unwrap();
     node.wait_for("the step runs", || running(&node) == 1);
     child.kill().unwrap();
@@ -397,7 +401,7 @@ fn compose_builds_what_is_missing_and_what_it_is_told_to() {
     assert_eq!(image["Config"]["Labels"]["l"], "m");
     let ids = |service: &str| node.ok(&["compose", "ps", "-q", service]);
     let (web, other) = (ids("web"), ids("other"));
-    // What is there is not built again, unless it is asked for; then only what has changed is made anew.
+    // An existing image is rebuilt only with `--build`, and then only the changed services are recreated.
     node.file("web/page", "second\n");
     node.ok(&["compose", "up", "-d"]);
     assert_eq!(ids("web"), web);

@@ -1,4 +1,5 @@
-//! A Dockerfile as people write them: Debian, packages from its archive, a program compiled in one stage and copied into another.
+//! Tests a realistic Dockerfile: a Debian base, apt packages, and a program compiled in one stage and copied into
+//! another.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -18,7 +19,7 @@ const PROGRAM: &str = "#include <stdio.h>\n#include <unistd.h>\n\
 const PROJECT: &str = "name: shop\nservices:\n  web:\n    image: hello\n    build: {context: ., network: host, args: [http_proxy]}\n    \
     network_mode: none\n    init: true\n    deploy: {mode: global}\n";
 
-/// A Debian, made once for all runs.
+/// Returns the path of a Debian root file system archive, which is built once and cached across runs.
 fn debian() -> PathBuf {
     let (dir, script) =
         (Path::new(env!("CARGO_TARGET_TMPDIR")), Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/rootfs"));
@@ -31,7 +32,8 @@ fn debian() -> PathBuf {
     archive
 }
 
-/// A proxy in another network, which leads to where this machine has its packages from, by its own proxy if it needs one.
+/// Starts an HTTP proxy in the network namespace `network`. The proxy forwards to this machine's package mirror,
+/// through apt's configured proxy if there is one.
 fn way_out(network: &Path) -> SocketAddr {
     let listener = net::netlink::netns::within(network, || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let told = Command::new("sh").args(["-c", "apt-config shell P Acquire::http::Proxy; echo"]).output().unwrap();
@@ -54,7 +56,7 @@ fn relay(mut client: TcpStream, own: Option<String>) -> Option<()> {
     let host = first.split_once("://")?.1.split('/').next()?.to_owned();
     let host = if host.contains(':') { host } else { format!("{host}:80") };
     let mut upstream = TcpStream::connect(own.unwrap_or(host)).ok()?;
-    // A server takes a request with a whole URL too.
+    // Origin servers also accept an absolute URL in the request line.
     upstream.write_all(first.as_bytes()).ok()?;
     let mut back = upstream.try_clone().ok()?;
     std::thread::spawn(move || {

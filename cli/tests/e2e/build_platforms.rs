@@ -1,11 +1,11 @@
-//! One build for several platforms, without a machine or an interpreter for the others.
+//! Tests for multi-platform builds without a native machine or an emulator for the other platforms.
 
 use serde_json::Value;
 
 use crate::registry::Registry;
 use crate::support::Node;
 
-/// Everything runs here; the target is only copied together.
+/// Cross-compiling Dockerfile: every `RUN` uses the build platform, and the target stage only copies files.
 const CROSS: &str = "FROM --platform=$BUILDPLATFORM busybox AS once\nRUN cat /proc/sys/kernel/random/uuid > /stamp\n\
     FROM --platform=$BUILDPLATFORM busybox AS cross\nARG TARGETPLATFORM TARGETARCH TARGETVARIANT BUILDPLATFORM\n\
     RUN echo \"$TARGETPLATFORM $TARGETARCH$TARGETVARIANT $BUILDPLATFORM\" > /program\n\
@@ -15,7 +15,7 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// The platforms of an index.
+/// Returns the platforms listed in an image index.
 fn listed(index: &Value) -> Vec<String> {
     let of =
         |entry: &Value| format!("{}/{}", entry["platform"]["os"], entry["platform"]["architecture"]).replace('"', "");
@@ -39,7 +39,7 @@ fn one_build_makes_an_image_for_each_platform() {
     node.file("ctx/Dockerfile", CROSS);
     let raw = |place: &str| json(&node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", place]));
 
-    // To a registry, whole; here the name means the node's own.
+    // The registry receives all platforms. The local tag refers to the node's native platform.
     let app = registry.name("team/app:1");
     let told = build(&["--no-cache", "--push", "-t", &app, "--metadata-file", "meta", "ctx"]);
     assert_eq!(told.matches(&format!("[{own} once 2/2] RUN")).count(), 1, "{told}");
@@ -55,7 +55,7 @@ fn one_build_makes_an_image_for_each_platform() {
     assert_eq!(architecture(&app), own.architecture.as_str());
     assert!(!node.ok(&["images", "-a"]).contains("<none>"), "only the node's own stays");
 
-    // The other one as a base: its name goes on meaning the node's own.
+    // Using the other platform as a base image does not change what the local tag refers to.
     node.file("base/Dockerfile", &format!("FROM {app}\nLABEL a=b\nCOPY Dockerfile /more\n"));
     let told = build(&["-t", "more", "-o", "out", "base"]);
     assert!(told.contains(&format!("load metadata for {app} for linux/{other}")), "{told}");
@@ -65,7 +65,7 @@ fn one_build_makes_an_image_for_each_platform() {
     assert_eq!(read(&format!("{}/bin/program", dirs[1])), format!("linux/{other} {other} {own}\n"));
     assert_eq!(architecture(&app), own.architecture.as_str());
 
-    // An archive, which others read and this node too.
+    // Export an archive that both skopeo and this node can read.
     build(&["-t", "kept:1", "-o", "type=oci,dest=a.tar", "ctx"]);
     assert!(node.fails(1, &["image", "inspect", "kept:1"]).contains("No such image"));
     let archive = format!("oci-archive:{}", node.files().join("a.tar").display());
@@ -83,7 +83,7 @@ fn one_build_makes_an_image_for_each_platform() {
     node.ok(&["compose", "build", "--push"]);
     assert_eq!(listed(&raw(&place)), both);
 
-    // Each platform takes over its own steps, from a registry and from a directory.
+    // Each platform reuses its cached steps, from a registry and from a directory.
     node.file("own/Dockerfile", "FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /for-$TARGETARCH\n");
     build(&["--push", "-t", &app, "own"]);
     node.ok(&["rmi", "-f", &app]);
@@ -100,7 +100,7 @@ fn one_build_makes_an_image_for_each_platform() {
         assert!(steps.len() == 2 && steps.iter().all(cached), "{cache}: {told}");
     }
 
-    // What would have to run elsewhere is refused with what helps.
+    // A `RUN` for a platform without an emulator fails with a hint.
     node.file(
         "run/Dockerfile",
         "FROM --platform=$BUILDPLATFORM busybox AS own\nFROM scratch\nCOPY --from=own / /\nRUN true\n",
@@ -112,7 +112,7 @@ fn one_build_makes_an_image_for_each_platform() {
     );
     assert!(node.fails(1, &["build", "--push", "ctx"]).contains("a tag is needed"));
 
-    // A name that only the node knows will do, unless its registry is to be asked.
+    // A base image that exists only locally works unless `--pull` is given.
     let here = registry.name("only:here");
     node.ok(&["tag", "busybox", &here]);
     node.file("pull/Dockerfile", &format!("FROM {here}\n"));

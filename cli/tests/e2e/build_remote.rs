@@ -1,4 +1,4 @@
-//! Builds that take something from elsewhere: repositories, files of the web, keys of an SSH agent.
+//! Tests for builds with remote inputs: Git repositories, HTTP URLs and SSH agent keys.
 
 use std::process::Command;
 use std::sync::{Barrier, Mutex};
@@ -10,7 +10,7 @@ use crate::registry::images::{Compression, Content};
 use crate::registry::server::{Cut, Response, Server};
 use crate::support::Node;
 
-/// Files of the web: one that its server tells versions of, an archive, one of which nothing is told, one that leads on.
+/// Starts an HTTP server that serves a file with an ETag, an archive, a file without cache validators, and a redirect.
 fn web(node: &Node, address: &str, archive: Vec<u8>, dockerfile: &'static str) -> Server {
     let times = Mutex::new(0);
     Server::start_at(node, address, move |request| match request.path.as_str() {
@@ -68,12 +68,12 @@ fn what_is_elsewhere_is_fetched_once_and_checked() {
     let files =
         "tool\n600 0 /opt/tool\n600 1445412480 /two/a.tar.gz\n600 0 /two/loose.txt\ninnerGREETING=one\n/repo/.git\n";
     assert_eq!(said, files);
-    // What a server tells versions of, and what has a checksum, is not fetched again.
+    // Files with a cache validator or a checksum are not fetched again.
     let told = built(&["-t", "r", "ctx"]);
     assert!(told.matches("CACHED").count() >= 8 && !told.contains("fetch git"), "{told}");
     assert!(!told.contains(&format!("fetch {web}/tool")), "{told}");
 
-    // Contexts from elsewhere.
+    // Remote build contexts.
     let said = |args: &[&str]| {
         built(&[&["-t", "said"], args].concat());
         node.ok(&["run", "--rm", "said", "cat", "/said"])
@@ -84,7 +84,7 @@ fn what_is_elsewhere_is_fetched_once_and_checked() {
     node.file("D", "FROM busybox\nCOPY --from=more inner /said\n");
     assert_eq!(said(&["--build-context", &more, "-f", "D", "ctx"]), "inner");
 
-    // From a server of the public network nothing leads to this one.
+    // A server with a public address cannot redirect to a private address.
     node.in_host(&["ip", "address", "add", "192.0.2.1/32", "dev", "lo"]);
     let public = self::web(node, "192.0.2.1:0", Vec::new(), "").address;
     for (line, part) in [
@@ -113,7 +113,7 @@ fn images_that_stages_begin_with_come_beside_each_other() {
     }
     let both = Barrier::new(2);
     let server = Server::start(&node, move |request| {
-        // Nobody gets one before the other was asked for, too.
+        // Hold back each manifest until the other one has been requested too.
         if request.path.ends_with("/manifests/a") || request.path.ends_with("/manifests/b") {
             both.wait();
         }
@@ -162,7 +162,7 @@ fn programs_ask_the_callers_ssh_agent() {
     assert!(told.contains("of-the-caller") && told.contains("BEGIN SSH SIGNATURE"), "{told}");
     assert!(told.contains("keys stay") && told.contains("no SSH agent \"other\" was given"), "{told}");
     assert!(succeeded, "{second}");
-    // Keys of files are in an agent that is gone with the build.
+    // Key files are loaded into a temporary agent that exits with the build.
     node.file("ctx/Dockerfile", "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -L\n");
     let mark = format!("OF_BUILD={}", files.display());
     let args = ["build", "--progress", "plain", "--ssh", "default=key", "ctx"];

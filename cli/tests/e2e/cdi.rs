@@ -1,8 +1,9 @@
-//! Devices by their vendors' files (CDI), and GPUs by way of them.
+//! Tests for Container Device Interface (CDI) devices, and for `--gpus`, which uses them.
 
 use crate::support::Node;
 
-/// /dev/null stands for a vendor's device, and so does /dev/kmsg, which no container may open unasked.
+/// Starts a node with CDI specs. `/dev/null` and `/dev/kmsg` stand in for vendor devices. Containers cannot open
+/// `/dev/kmsg` by default.
 fn node() -> Node {
     let mut node = Node::prepare(&[]);
     let hook = node.file("hook.sh", "#!/bin/sh\nset -e\ncat > \"$0.state\"\necho \"$1 $WORD\" > \"$0.ran\"\n");
@@ -43,7 +44,7 @@ fn devices_are_made_ready_as_their_vendor_says() {
     let whole = run(&["--device", "nvidia.com/gpu=0", "busybox", "sh", "-c", look]);
     assert_eq!(whole, "yes yes\ngpu0\na library");
     let hook = std::fs::read_to_string(node.files().join("hook.sh.ran"));
-    // `sh hook.sh arg`: the script's own name is in $0.
+    // The hook runs as `sh hook.sh arg`, so `$0` is the script's path.
     assert_eq!(hook.unwrap(), "arg word\n", "the hook ran with its arguments and variables");
     let state = std::fs::read_to_string(node.files().join("hook.sh.state")).unwrap();
     let state: serde_json::Value = serde_json::from_str(&state).unwrap();
@@ -57,11 +58,11 @@ fn devices_are_made_ready_as_their_vendor_says() {
         run(&["--gpus", "\"device=1\",capabilities=utility", "busybox", "sh", "-c", "ls /dev | grep gpu"]),
         "gpu1\n"
     );
-    // The device filter knows them: what may only be read is not written.
+    // The device filter enforces the spec's permissions: a read-only device cannot be written.
     let open = "(true < /dev/gpu1) && echo read; (true > /dev/gpu1) 2>/dev/null || echo denied";
     let whole = ["--cap-add=SYSLOG", "--device", "nvidia.com/gpu=1", "busybox", "sh", "-c", open];
     assert_eq!(run(&whole), "read\ndenied\n");
-    // Of two directories the last one counts: /dev/zero has something to read.
+    // The last spec directory takes precedence, so the device is `/dev/zero` and yields data.
     assert_eq!(
         run(&["--device", "vendor.test/class=one", "busybox", "sh", "-c", "head -c 2 /dev/vendor | wc -c"]),
         "2\n"
@@ -82,13 +83,13 @@ fn devices_are_made_ready_as_their_vendor_says() {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
         assert!(error.contains(words), "{flags:?}: {error}");
     }
-    // A file that is of no use is named by who needs it, and harms nobody else.
+    // An invalid spec file is named when a device is not found, and does not affect other devices.
     node.file("cdi/broken.yaml", "kind: [");
     run(&["--device", "nvidia.com/gpu=0", "busybox", "true"]);
     let error = node.fails(125, &["run", "--rm", "--device", "other.test/class=one", "busybox", "true"]);
     assert!(error.contains("broken.yaml"), "{error}");
 
-    // A build has them only if it is allowed to, and goes on without those that it does not require.
+    // A build gets devices only with `--allow device`, and skips missing devices that are not `required`.
     let dockerfile = "FROM busybox\nRUN --device=vendor.test/class,required head -c 2 /dev/vendor | wc -c > /size\n\
         RUN --device=other.test/class test ! -e /dev/vendor\n";
     let context = node.file("ctx/Dockerfile", dockerfile).parent().unwrap().to_owned();

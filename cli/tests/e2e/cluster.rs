@@ -1,4 +1,4 @@
-//! Several nodes as one cluster, each on a host of its own.
+//! Tests for clusters of several nodes, each on a separate simulated host.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ pub fn start(hosts: usize) -> Cluster {
     Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts)
 }
 
-/// Gives every host the image of the tests.
+/// Imports the busybox test image on every host.
 pub fn with_busybox(cluster: &Cluster) {
     let dir = tempfile::tempdir().unwrap();
     let tar = busybox(dir.path());
@@ -19,7 +19,7 @@ pub fn with_busybox(cluster: &Cluster) {
     }
 }
 
-/// Declares so many containers across the cluster.
+/// Deploys the stack `shop` with `replicas` replicas.
 pub fn deploy(host: &Host, replicas: u32) {
     let text = format!(
         "services:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    deploy:\n      replicas: {replicas}\n"
@@ -29,7 +29,7 @@ pub fn deploy(host: &Host, replicas: u32) {
     host.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
 }
 
-/// The node of each task that runs, in order.
+/// Returns the node name of each running task of the stack `shop`, sorted.
 pub fn places(host: &Host) -> Vec<String> {
     let output = host.orca(&["stack", "ps", "shop", "--format", "{{.Node}} {{.CurrentState}}"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -50,7 +50,7 @@ fn workers_join_run_tasks_and_leave() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     let first = cluster.host(1);
-    // A lone node is none yet, and its containers do not notice when it becomes one.
+    // A standalone node is not a cluster yet. Creating the cluster does not affect its containers.
     assert!(first.fails(&["node", "ls"]).contains("orca swarm init"));
     assert!(first.ok(&["info"]).contains(" Swarm: inactive"));
     first.ok(&["run", "-d", "--name", "before", "--network", "none", "busybox", "sleep", "600"]);
@@ -64,13 +64,13 @@ fn workers_join_run_tasks_and_leave() {
     assert!(first.ok(&["node", "ls"]).contains("ENGINE VERSION"));
     let info = first.ok(&["info"]);
     assert!(info.contains(" Swarm: active") && info.contains("  Nodes: 3") && info.contains("  Managers: 1"), "{info}");
-    // Tasks are spread.
+    // Tasks are spread across the nodes.
     deploy(first, 6);
     assert_eq!(places(first), ["host1", "host1", "host2", "host2", "host3", "host3"]);
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]).lines().count(), 2);
-    // A worker is none to ask, and says whom.
+    // A worker rejects cluster commands and points to a manager.
     assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
-    // Over a restart it stays what it is, and what it runs.
+    // A worker keeps its role and its containers across a daemon restart.
     let before = cluster.host(2).ok(&["ps", "-q"]);
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
@@ -78,7 +78,7 @@ fn workers_join_run_tasks_and_leave() {
     let first = cluster.host(1);
     cluster.wait_for("it is there again", || cluster.host(2).ok(&["info"]).contains(" Swarm: active"));
     assert!(cluster.host(2).ok(&["info"]).contains("  Is Manager: false"));
-    // A node of projects of its own says which.
+    // When a worker leaves, its tasks are rescheduled and its containers are removed.
     let third = cluster.host(3);
     third.ok(&["swarm", "leave"]);
     cluster.wait_for("host3 is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
@@ -87,7 +87,7 @@ fn workers_join_run_tasks_and_leave() {
     cluster.wait_for("it has no container left", || third.ok(&["ps", "-aq"]).is_empty());
     first.ok(&["node", "rm", "host3"]);
     assert_eq!(node_ls(first).len(), 2);
-    // Removed though it is up: it is shut out at once.
+    // A node that is force-removed while it is up is locked out immediately.
     let error = first.fails(&["node", "rm", "host2"]);
     assert!(error.contains("is not down"), "{error}");
     first.ok(&["node", "rm", "--force", "host2"]);
@@ -98,7 +98,7 @@ fn workers_join_run_tasks_and_leave() {
     cluster.wait_for("host1 runs all", || places(first).len() == 6);
 }
 
-/// What `swarm init` was told is so.
+/// Asserts that the settings passed to `swarm init` are in effect.
 fn settings_hold(cluster: &Cluster) {
     let first = cluster.host(1);
     let own = api::identity::certificate(&certificate(first)).unwrap();
@@ -143,7 +143,7 @@ fn who_has_not_the_right_token_stays_out() {
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let token = token.trim();
     let join = |token: &str| second.fails(&["swarm", "join", "--token", token, &address]);
-    // What this node has of its own is not thrown away.
+    // Joining does not silently discard the node's local secrets and firewall rules.
     assert!(second.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     second.ok(&["firewall", "deny", "198.51.100.7"]);
     let error = join(token);
@@ -153,22 +153,22 @@ fn who_has_not_the_right_token_stays_out() {
     assert!(join("").contains("no join token"));
     assert!(join("SWMTKN-1-a-b").contains("Docker Swarm"));
     assert!(join(&token[..token.len() - 3]).contains("cut off"));
-    // The right cluster, and the wrong secret.
+    // A token with the right cluster but the wrong secret.
     let (begin, secret) = token.rsplit_once('-').unwrap();
     let wrong = if secret.ends_with('1') { "2" } else { "1" };
     let error = join(&format!("{begin}-{}{wrong}", &secret[..24]));
     assert!(error.contains("not valid (any more)"), "{error}");
-    // Another cluster's token: nothing is told to a manager that is not the one meant.
+    // With another cluster's token, the node sends nothing to a manager that does not match the token.
     second.ok(&["swarm", "init", "--advertise-addr", &second.address()]);
     let other = second.ok(&["swarm", "join-token", "-q", "worker"]);
     second.ok(&["swarm", "leave", "--force"]);
     let error = join(other.trim());
     assert!(error.contains("not a manager of the cluster that the join token is of"), "{error}");
-    // A rotated one.
+    // A token that has been rotated.
     let next = first.ok(&["swarm", "join-token", "-q", "--rotate", "worker"]);
     assert_ne!(next.trim(), token);
     assert!(join(token).contains("not valid (any more)"));
-    // Nobody there.
+    // An address where no manager listens.
     let error = second.fails(&["swarm", "join", "--token", next.trim(), "10.77.0.1:999"]);
     assert!(error.contains("10.77.0.1:999"), "{error}");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -178,13 +178,13 @@ fn who_has_not_the_right_token_stays_out() {
     assert!(join(next.trim()).contains("which the cluster does not know: projects mine"));
     second.ok(&["swarm", "join", "--discard", "--token", next.trim(), &address]);
     cluster.wait_for("its containers are gone", || second.ok(&["ps", "-aq"]).is_empty());
-    // Garbage on the port harms nobody.
+    // Random bytes sent to the cluster port do no harm.
     let noise = format!("head -c 100000 /dev/urandom > /dev/tcp/{address}/2377");
     second.run(&["bash", "-c", &format!("{noise}; true")]);
     assert_eq!(node_ls(first).len(), 2);
 }
 
-/// The number of the host that leads, asked of one that runs.
+/// Returns the number of the leader's host, as reported by the running host `asked`.
 fn leader(cluster: &Cluster, asked: usize) -> Option<usize> {
     let nodes = node_ls(cluster.host(asked));
     let leader = nodes.iter().find(|line| line.ends_with(" Leader"))?;
@@ -203,20 +203,20 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
             .count()
     };
     cluster.wait_for("three managers", || managers(&cluster, 2) == 3);
-    // Any manager takes commands.
+    // Any manager accepts commands.
     deploy(cluster.host(3), 4);
     cluster.wait_for("one task a node", || places(cluster.host(2)) == ["host1", "host2", "host3", "host4"]);
-    // The worker's power is cut: its task moves.
+    // When the worker loses power, its task is rescheduled.
     cluster.cut_power(4);
     let took = cluster.wait_for("the task moves", || {
         let places = places(cluster.host(1));
         places.len() == 4 && !places.contains(&"host4".to_owned())
     });
     eprintln!("a worker's tasks were elsewhere after {} ms", took.as_millis());
-    // The leader's power is cut: the next write works.
+    // When the leader loses power, the next write still succeeds.
     let first = leader(&cluster, 1).unwrap();
     let other = if first == 1 { 2 } else { 1 };
-    // Meanwhile a command waits for the worker.
+    // Meanwhile, a `service create` waits for the worker to return.
     let late = ["service", "create", "-q", "--name", "late", "--network", "none", "--stop-grace-period", "0s"];
     let late = [&late[..], &["--constraint", "node.hostname==host4", "busybox", "sleep", "600"]].concat();
     let late = cluster.host(other).orca_command(&late).stderr(std::process::Stdio::piped()).spawn().unwrap();
@@ -227,10 +227,10 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     cluster.host(other).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     eprintln!("a write took {} ms after the leader was gone", begin.elapsed().as_millis());
     assert_ne!(leader(&cluster, other).unwrap(), first);
-    // Of three managers two are needed.
+    // A demotion that would lose the quorum is rejected.
     let needed = cluster.host(other).fails(&["node", "demote", &cluster.host(other).name()]);
     assert!(needed.contains(&format!("{} (", cluster.host(first).name())) && needed.contains("not answer"), "{needed}");
-    // Both come back, as what they were.
+    // Both nodes return with their previous roles.
     cluster.boot(first);
     cluster.boot(4);
     cluster.wait_for("all are there again", || {
@@ -239,7 +239,7 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     });
     let late = late.wait_with_output().unwrap();
     assert!(late.status.success(), "it has waited on: {late:?}");
-    // A leader that ends in order hands over: nobody waits for an election.
+    // A leader that shuts down gracefully transfers leadership, so there is no wait for an election.
     let second = leader(&cluster, other).unwrap();
     let asked = if second == 1 { 2 } else { 1 };
     let handed = |cluster: &Cluster| cluster.host(second).logged().matches("the lead is handed over").count();
@@ -249,7 +249,7 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     cluster.host(asked).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     cluster.start_daemon(second);
     cluster.wait_for("all are there again", || managers(&cluster, other) == 3);
-    // One is demoted, and one that is cut off is not heard.
+    // Demote one manager and promote the worker. A manager that is disconnected is reported as down.
     let name = cluster.host(first).name();
     cluster.host(other).ok(&["node", "demote", &name]);
     assert_eq!(managers(&cluster, other), 2, "it could not be removed yet");
@@ -262,7 +262,7 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
         .wait_for("host4 is down", || node_ls(cluster.host(other)).iter().any(|line| line.starts_with("host4 Down")));
     cluster.plug(4);
     cluster.wait_for("host4 is up", || node_ls(cluster.host(other)).iter().any(|line| line.starts_with("host4 Ready")));
-    // Demoted the other way, it can be removed at once too.
+    // A manager demoted with `node update --role` can also be removed immediately.
     cluster.host(other).ok(&["node", "update", "--role", "worker", "host4"]);
     cluster.host(other).ok(&["node", "rm", "--force", "host4"]);
 }
@@ -282,14 +282,14 @@ fn a_drained_node_gives_its_tasks_away() {
     assert!(first.ok(&["node", "inspect", "--pretty", "self"]).contains("Leader:\t\tYes"));
     assert_eq!(first.ok(&["node", "ps", "-q", "host1"]).lines().count(), 4);
     assert!(first.fails(&["node", "demote", "host1"]).contains("last manager"));
-    // When it may have tasks again they stay where they are, until somebody wants them to be spread.
+    // When the node is active again, tasks stay where they are until the user rebalances.
     first.ok(&["node", "update", "--availability", "active", "host2"]);
     let plan = first.ok(&["service", "rebalance", "--plan"]);
     assert_eq!(plan.matches("host1 -> host2 (host1 has").count(), 2, "{plan}");
     assert_eq!(places(first), ["host1"; 4]);
     first.ok(&["service", "rebalance", "shop_web"]);
     cluster.wait_for("those that moved have ended", || places(first) == ["host1", "host1", "host2", "host2"]);
-    // A node that pauses keeps what it has, and gets nothing: neither another task nor the next one in the place of its own.
+    // A paused node keeps its tasks, but gets no new tasks and no replacements.
     let containers = || cluster.host(2).ok(&["ps", "-q"]);
     let before = containers();
     first.ok(&["node", "update", "--availability", "pause", "host2"]);
@@ -299,7 +299,7 @@ fn a_drained_node_gives_its_tasks_away() {
     first.ok(&[&again[..], &["shop_web"]].concat());
     cluster.wait_for("host2 is left", || places(first) == ["host1"; 6] && containers().is_empty());
     first.ok(&["node", "update", "--availability", "active", "host2"]);
-    // A volume's service comes back to where its files are, however much there is to do.
+    // A service returns to the node that holds its volume, however busy that node is.
     let keeper = ["service", "create", "-q", "--name", "keeper", "--network", "none", "--stop-grace-period", "0s"];
     let keeper = [&keeper[..], &["--mount", "type=volume,source=kept,target=/kept"]].concat();
     first.ok(&[&keeper[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());

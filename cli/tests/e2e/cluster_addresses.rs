@@ -1,9 +1,9 @@
-//! Nodes that get another address: who they are is their key.
+//! Tests for nodes whose address changes. A node is identified by its key, not its address.
 
 use crate::cluster::{deploy, node_ls, places, start, with_busybox};
 use crate::hosts::{Cluster, Host};
 
-/// Gives a host another address in place of its own.
+/// Replaces the IP address of a host.
 fn renumber(host: &Host, address: &str) {
     host.run(&["ip", "addr", "flush", "dev", "eth0"]);
     host.run(&["ip", "addr", "add", &format!("{address}/24"), "dev", "eth0"]);
@@ -14,7 +14,7 @@ fn all_are_ready(cluster: &Cluster, asked: usize) -> bool {
     nodes.len() == cluster.hosts.len() && nodes.iter().all(|line| line.contains(" Ready "))
 }
 
-/// Where the managers say that a node is.
+/// Returns the addresses that the managers have recorded for a node.
 fn address(asked: &Host, node: &str) -> String {
     let output =
         asked.orca(&["node", "inspect", "-f", "{{.Status.Addr}}{{with .ManagerStatus}} {{.Addr}}{{end}}", node]);
@@ -28,9 +28,9 @@ fn nodes_that_move_are_found_again() {
     let [first, second, third] = [cluster.host(1), cluster.host(2), cluster.host(3)];
     let error = first.fails(&["swarm", "init", "--advertise-addr", "eth9"]);
     assert!(error.contains("no network interface of that name"), "{error}");
-    // An interface keeps its name when its address changes.
+    // Advertise an interface name, which stays valid when the address changes.
     first.ok(&["swarm", "init", "--advertise-addr", "eth0", "--listen-addr", "eth0:2377"]);
-    // Daemons that begin again on a busy machine are not to lose their tasks.
+    // Use a long heartbeat period so that daemons restarting on a busy machine do not lose their tasks.
     first.ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     let token = first.ok(&["swarm", "join-token", "-q", "manager"]);
     second.ok(&["swarm", "join", "--advertise-addr", "eth0", "--token", token.trim(), "10.77.0.1"]);
@@ -41,7 +41,7 @@ fn nodes_that_move_are_found_again() {
     deploy(first, 3);
     cluster.wait_for("they run", || places(first).len() == 3);
     let before = third.ok(&["ps", "-q"]);
-    // One of two managers: without it nothing can be changed, so that nobody could take note of where it is.
+    // Move one of two managers. There is no quorum without it, so its new address cannot be committed first.
     cluster.kill_daemon(1);
     renumber(cluster.host(1), "10.77.0.11");
     cluster.start_daemon(1);
@@ -51,13 +51,14 @@ fn nodes_that_move_are_found_again() {
     let second = cluster.host(2);
     cluster.wait_for("it is known there", || address(second, "host1") == "10.77.0.11 10.77.0.11:2377");
     cluster.wait_for("all are there", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
-    // A worker that is told where it is.
+    // Move a worker by restarting it with `--advertise-addr`.
     cluster.stop_daemon(3);
     cluster.host(3).run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     cluster.hosts[2].args = vec!["--advertise-addr".into(), "10.77.0.33".into()];
     cluster.start_daemon(3);
     cluster.wait_for("it is known there", || address(cluster.host(1), "host3") == "10.77.0.33");
-    // The only manager, while the worker cannot hear of it: it is told by whoever knows.
+    // Move the only manager while the workers are down. The user supplies the new address by running `swarm join`
+    // again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
     cluster.wait_for("one manager", || !node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable")));
     cluster.stop_daemon(3);

@@ -1,4 +1,4 @@
-//! A cluster of which a part stands still, is heard but hears nothing, or has no disk left.
+//! Tests for clusters in which a manager hangs, can send but not receive, or runs out of disk space.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::with_busybox;
 use crate::hosts::{Cluster, Host};
 
-/// Six times as long as a node may be silent.
+/// Duration of the simulated hang: six times the heartbeat timeout.
 const STANDSTILL: Duration = Duration::from_secs(30);
 
 fn start(disk: Option<&str>) -> Cluster {
@@ -17,7 +17,7 @@ fn start(disk: Option<&str>) -> Cluster {
     cluster
 }
 
-/// Each node with what it is among the managers, as one of them tells.
+/// Returns each node's host number and manager status, as reported by host `asked`.
 fn nodes(cluster: &Cluster, asked: usize) -> Vec<(usize, String)> {
     let output = cluster.host(asked).orca(&["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -33,7 +33,7 @@ fn others(number: usize) -> Vec<usize> {
     (1..=3).filter(|other| *other != number).collect()
 }
 
-/// Writes something that is found again: a node's label.
+/// Sets a node label, as a write that can be read back later.
 fn write(cluster: &Cluster, asked: usize, value: &str) {
     cluster.host(asked).ok(&["node", "update", "--label-add", &format!("{value}=yes"), "host1"]);
 }
@@ -43,7 +43,7 @@ fn written(cluster: &Cluster, asked: usize) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// All managers tell the same leader and the same labels.
+/// Waits until all managers report the same leader and the same labels, including `labels`.
 fn agree(cluster: &Cluster, labels: &[&str]) {
     cluster.wait_for("all agree", || {
         let leaders: Vec<_> = (1..=3).map(|asked| leader(cluster, asked)).collect();
@@ -55,7 +55,8 @@ fn agree(cluster: &Cluster, labels: &[&str]) {
     });
 }
 
-/// Others go on without a leader whose disk is full, or it goes on from its reserve; either way a write that was taken stays.
+/// Fills the leader's disk. Either another manager becomes leader or the leader continues on its reserved space.
+/// Accepted writes must survive in both cases.
 fn fill_the_disk_of_the_leader(cluster: &Cluster) {
     let first = leader(cluster, 1).unwrap();
     write(cluster, first, "room");
@@ -77,7 +78,7 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     let first = leader(&cluster, 1).unwrap();
     let [second, third] = others(first)[..] else { panic!() };
     write(&cluster, first, "before");
-    // Tasks are not touched, the leader's own neither, nor what nobody but the node itself runs.
+    // No container may be restarted: neither tasks, including those on the leader, nor standalone containers.
     for number in 1..=3 {
         cluster.host(number).ok(&["run", "-d", "--name", "own", "--network", "none", "busybox", "sleep", "600"]);
     }
@@ -97,7 +98,7 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     let begin = Instant::now();
     write(&cluster, second, "meanwhile");
     write(&cluster, third, "later");
-    // A slow link between the two that are left costs time alone.
+    // A slow link between the two remaining managers only adds latency.
     cluster.slow(second, Some(256));
     write(&cluster, second, "slow");
     cluster.slow(second, None);
@@ -106,7 +107,7 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     });
     std::thread::sleep(STANDSTILL.saturating_sub(begin.elapsed()));
     cluster.resume_daemon(first);
-    // It takes itself for the leader no longer than it needs to hear of another.
+    // The old leader steps down as soon as it learns of the new one.
     write(&cluster, first, "after");
     agree(&cluster, &["before", "meanwhile", "later", "slow", "after"]);
     assert_eq!((pids(), tasks()), before);
@@ -125,7 +126,7 @@ fn a_leader_that_is_heard_but_hears_nothing_gives_way() {
     cluster.heal();
     write(&cluster, first, "after");
     agree(&cluster, &["before", "meanwhile", "after"]);
-    // One link alone is nobody's end: the third speaks with both.
+    // One broken link does no harm, because the leader still reaches both followers.
     let now = leader(&cluster, 1).unwrap();
     let [one, other] = others(now)[..] else { panic!() };
     cluster.partition(&[one], &[other]);
@@ -133,7 +134,7 @@ fn a_leader_that_is_heard_but_hears_nothing_gives_way() {
     cluster.heal();
     agree(&cluster, &["triangle"]);
     assert_eq!(leader(&cluster, 1), Some(now), "nobody had a reason to elect");
-    // Who is alone takes no write, tells nobody what was, and says why.
+    // An isolated manager accepts no writes, serves no stale reads, and reports why.
     cluster.partition(&[now], &others(now));
     cluster.wait_for("another leads", || leader(&cluster, one).is_some_and(|number| number != now));
     let alone = cluster.host(now);

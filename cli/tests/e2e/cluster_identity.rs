@@ -1,4 +1,4 @@
-//! Who nodes are, and whom they trust: another CA takes over, certificates are renewed, and nothing stands still meanwhile.
+//! Tests that CA rotation and certificate renewal work without interrupting the cluster.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -12,19 +12,19 @@ use model::Timestamp;
 use crate::cluster::{deploy, node_ls, places, start, with_busybox};
 use crate::hosts::{Cluster, Host};
 
-/// What a host keeps of its place.
+/// Returns a host's persisted cluster membership, `swarm/node.json`.
 pub fn place(host: &Host) -> serde_json::Value {
     let text = std::fs::read_to_string(host.data_dir().join("swarm/node.json")).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-/// A host's own certificate.
+/// Returns a host's leaf certificate as PEM.
 pub fn certificate(host: &Host) -> String {
     let chain = place(host)["certificate"].as_str().unwrap().to_owned();
     chain.split_inclusive("-----END CERTIFICATE-----").next().unwrap().to_owned()
 }
 
-/// What the managers agree on, secrets included.
+/// Returns the replicated cluster state, including secrets, by reading a backup.
 pub fn state(host: &Host) -> State {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
@@ -32,7 +32,7 @@ pub fn state(host: &Host) -> State {
     manager::backup::open(std::fs::File::open(path).unwrap(), &key).unwrap().state
 }
 
-/// Gives a host whose daemon is off a certificate that was issued so long ago, for so long.
+/// Replaces the certificate of a stopped host with one that was issued `age` ago and is valid for `validity`.
 fn age(host: &Host, state: &State, age: Duration, validity: Duration) {
     let mut place = place(host);
     let key = std::fs::read_to_string(host.data_dir().join("swarm/key.pem")).unwrap();
@@ -47,7 +47,7 @@ fn age(host: &Host, state: &State, age: Duration, validity: Duration) {
     std::fs::write(host.data_dir().join("swarm/node.json"), place.to_string()).unwrap();
 }
 
-/// Makes a CA, and a certificate for the server that signs for it.
+/// Script that creates a CA and a TLS certificate for its signing server.
 const AUTHORITY: &str = "cd $0; new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 openssl req -x509 $new -keyout ca.key -out ca.pem -days 30 -subj /CN=outside
 openssl req $new -keyout server.key -out server.csr -subj /CN=signer
@@ -55,25 +55,26 @@ echo subjectAltName=IP:10.77.0.200 > server.ext
 openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 30 -extfile server.ext -out server.pem
 cat ca.pem >> clients.pem";
 
-/// How it signs: for nodes, and for a CA that is to take over from it.
+/// CFSSL signing profiles: one for node certificates, one for cross-signing a successor CA.
 const PROFILES: &str = r#"{"signing": {
 "default": {"expiry": "720h", "usages": ["digital signature", "server auth", "client auth"]},
 "profiles": {"CA": {"expiry": "720h", "usages": ["cert sign", "crl sign"], "ca_constraint": {"is_ca": true}}}}}"#;
 
-/// Serves until its input ends.
+/// Script that runs CFSSL until its standard input is closed.
 const SERVE: &str = "cd $0; cfssl serve -address 10.77.0.200 -ca ca.pem -ca-key ca.key -config profiles.json \
 -tls-cert server.pem -tls-key server.key -mutual-tls-ca clients.pem & cat; kill $!; wait";
 
 const SIGNER: &str = "https://10.77.0.200:8888/api/v1/cfssl/sign";
 
-/// A CA of somebody else's: Cloudflare's CFSSL, which signs for who shows a certificate of the cluster or of its own.
+/// An external CA: Cloudflare's CFSSL. It signs for clients that present a certificate from the cluster's CA or from
+/// this CA.
 pub struct Outside {
     server: Child,
     dir: tempfile::TempDir,
 }
 
 impl Outside {
-    /// Has one take orders beside the cluster, whose CA this is (PEM).
+    /// Starts CFSSL on a host outside the cluster. `ca` is the cluster's CA certificate as PEM.
     pub fn start(cluster: &Cluster, ca: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("clients.pem"), ca).unwrap();
@@ -84,19 +85,20 @@ impl Outside {
         let mut server = cluster.outside_command("sh");
         let server = server.args(["-c", SERVE]).arg(dir.path()).stdin(Stdio::piped()).stderr(Stdio::null());
         let server = server.spawn().unwrap();
-        // It wants a certificate: whatever curl is told but that nobody listens (7).
+        // The server requires a client certificate, so any curl exit code except 7 (cannot connect) means that it is
+        // listening.
         let listens =
             || cluster.outside_command("curl").args(["-sk", SIGNER]).output().unwrap().status.code() != Some(7);
         cluster.wait_for("cfssl listens", listens);
         Self { server, dir }
     }
 
-    /// What `--external-ca` is given.
+    /// Returns the value for `--external-ca`.
     pub fn flag(&self) -> String {
         format!("protocol=cfssl,url={SIGNER},cacert={}", self.dir.path().join("ca.pem").display())
     }
 
-    /// Its certificate, PEM.
+    /// Returns the CA certificate as PEM.
     pub fn certificate(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("ca.pem")).unwrap()
     }
@@ -127,7 +129,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
         id.lines().map(str::to_owned).collect::<BTreeSet<String>>()
     };
     let containers = own(&cluster);
-    // Connections outlive the certificates that they were made with.
+    // Connections outlive the certificates that they were opened with.
     let cat = ["exec", "-i", containers.first().unwrap(), "cat"];
     let mut echo = cluster.host(1).orca_command(&cat);
     let mut echo = echo.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -141,12 +143,13 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     assert!(before.starts_with("-----BEGIN CERTIFICATE-----"));
     let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
     let certificates: Vec<String> = (1..=3).map(|number| certificate(cluster.host(number))).collect();
-    // One is away: the rotation waits for it, and everything goes on with both.
+    // Stop one node. The rotation waits for it, and the cluster trusts both CAs in the meantime.
     cluster.stop_daemon(3);
     let first = cluster.host(1);
     let trusted = |host: &Host| place(host)["ca"].as_str().unwrap().to_owned();
     let managers = [first, cluster.host(2)];
-    // An external CA begins, and is gone before it is done: another one takes its place.
+    // Start a rotation to an external CA that disappears before the rotation completes. A second rotation then replaces
+    // it.
     let outside = Outside::start(&cluster, &before);
     let external = format!("protocol=cfssl,url={SIGNER}");
     assert!(first.fails(&["swarm", "ca", "--rotate", "--external-ca", &external]).contains("cacert=FILE"));
@@ -155,7 +158,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     cluster
         .wait_for("managers trust it too", || managers.iter().all(|host| trusted(host) == before.clone() + &abandoned));
     drop(outside);
-    // A cluster that is to begin with it begins without, as asked for in everything else.
+    // If the external CA is unreachable, `swarm init` falls back to the built-in CA and still applies the other flags.
     let (fourth, ca) = (cluster.host(4), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(ca.path(), &abandoned).unwrap();
     let external = format!("{external},cacert={}", ca.path().display());
@@ -173,7 +176,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     cluster.wait_for("managers trust the next one instead", || managers.iter().all(is_replaced));
     assert_eq!(cluster.host(2).ok(&["swarm", "ca"]), before, "not over yet");
     cluster.host(2).ok(&["swarm", "join-token", "--rotate", "-q", "manager"]);
-    // A token of before lets a node in meanwhile.
+    // A token from before the rotation still works while the rotation is in progress.
     cluster.host(4).ok(&join);
     let mut follower = cluster.host(2).orca_command(&["swarm", "ca", "--rotate"]);
     let follower = follower.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -183,7 +186,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     assert!(output.status.success() && after.starts_with("-----BEGIN"), "{told}");
     assert!(told.is_empty() || told.contains("host3"), "{told}");
     assert_ne!(after, before);
-    // Every node has a certificate of the new one, and trusts that one only.
+    // Every node has a certificate from the new CA and trusts only that CA.
     cluster.wait_for("each trusts the new one only", || {
         (1..=4).all(|number| place(cluster.host(number))["ca"].as_str() == Some(&*after))
     });
@@ -194,7 +197,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     says("after");
     drop(echo.stdin.take());
     assert!(echo.wait().unwrap().success());
-    // All are off until their certificates have ended, but for one of which half is left.
+    // Simulate downtime during which all certificates expire, except one that has half its validity left.
     let (state, day) = (state(cluster.host(1)), Duration::from_secs(86_400));
     (1..=4).for_each(|number| cluster.kill_daemon(number));
     for (number, validity) in [(1, day), (2, day), (3, 20 * day), (4, day)] {
@@ -207,7 +210,7 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     first.ok(&["node", "rm", "--force", "host4"]);
     cluster.wait_for("all are there again", || all_are_ready(&cluster, 3) && certificate(cluster.host(3)) != half);
     assert_eq!(first.ok(&["swarm", "ca"]), *after);
-    // Who was removed meanwhile stays out, and tokens of before let nobody in.
+    // A node that was removed in the meantime cannot rejoin, and tokens from before the rotation are invalid.
     cluster.start_daemon(4);
     let (first, fourth) = (cluster.host(1), cluster.host(4));
     cluster.wait_for("it knows", || fourth.ok(&["info"]).contains("certificate has ended"));

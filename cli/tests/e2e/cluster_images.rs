@@ -1,4 +1,4 @@
-//! Images of a cluster without a registry: what one node has is there for the tasks of all.
+//! Tests for image distribution without a registry: an image on one node is available to tasks on all nodes.
 
 use std::process::Stdio;
 
@@ -11,7 +11,7 @@ fn with_busybox(host: &Host) {
     host.ok(&["import", busybox(dir.path()).to_str().unwrap(), "busybox", "-c", "CMD [\"sh\"]"]);
 }
 
-/// A stack of so many containers of the image.
+/// Writes a stack file with `replicas` busybox replicas.
 fn stack(replicas: u32) -> tempfile::NamedTempFile {
     let text = format!(
         "services:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    deploy:\n      replicas: {replicas}\n"
@@ -21,14 +21,14 @@ fn stack(replicas: u32) -> tempfile::NamedTempFile {
     file
 }
 
-/// Deploys the stack at the first host.
+/// Deploys the stack through the first host.
 fn deploy(cluster: &Cluster, replicas: u32) {
     let file = stack(replicas);
     let args = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"];
     cluster.host(1).ok(&args);
 }
 
-/// A request for images of one node by another one, as curl has it: status and size.
+/// Sends a registry API request from one node to another with curl. Returns the HTTP status and the body size.
 pub fn ask(from: &Host, to: &Host, path: &str, more: &[&str]) -> String {
     let place = std::fs::read_to_string(from.data_dir().join("swarm/node.json")).unwrap();
     let place: serde_json::Value = serde_json::from_str(&place).unwrap();
@@ -48,9 +48,9 @@ pub fn ask(from: &Host, to: &Host, path: &str, more: &[&str]) -> String {
 fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     let mut cluster = start(3);
     cluster.form(1, 2);
-    // Only the manager has it, and no registry.
+    // Only the manager has the image, and there is no registry.
     with_busybox(cluster.host(1));
-    // A plan says who would fetch how much.
+    // `orca plan` reports which nodes would download how many bytes.
     let file = stack(3);
     let plan = ["plan", "--stack", "shop", "-f", file.path().to_str().unwrap(), "--format", "json"];
     cluster.wait_for("the others know what they would fetch", || {
@@ -69,7 +69,7 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     assert!(image.starts_with("busybox:latest@sha256:"), "{image}");
     assert!(cluster.hosts.iter().all(|host| digest(host) == image), "the same everywhere");
     assert_eq!(cluster.host(3).ok(&["ps", "--format", "{{.Image}}"]), "busybox:latest\n");
-    // Nodes give what is asked for by digest, parts of it too, and what names mean to managers only.
+    // Nodes serve content by digest, including ranges, to any node. They resolve tags only for managers.
     let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
     let (_, manifest) = image.split_once('@').unwrap();
     let name = "library/busybox/manifests/latest?ns=docker.io";
@@ -84,7 +84,7 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     let stranger =
         third.run(&["curl", "-sk", "--no-alpn", "-o", "/dev/null", "-w", "%{http_code}", "https://10.77.0.2:2377/v2/"]);
     assert_eq!(stranger, "403");
-    // A name that nobody knows is told before anything is declared.
+    // An unknown image is reported before anything is deployed.
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "services:\n  a:\n    image: 10.77.0.1:9/nobody/has:this\n").unwrap();
     let args = |more: &[&'static str]| -> Vec<String> {
@@ -94,7 +94,8 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     let words = args(&[]);
     let error = first.fails(&words.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(error.contains("image 10.77.0.1:9/nobody/has:this was not found on any manager"), "{error}");
-    // What was built anew has another digest, and the tasks roll to it; by `changed` they stay.
+    // A rebuilt image has a new digest, so the tasks are updated to it. With `--resolve-image changed` they would not
+    // be.
     first.ok(&["run", "--name", "next", "--network", "none", "busybox", "touch", "/next"]);
     first.ok(&["commit", "next", "busybox"]);
     first.ok(&["rm", "next"]);
@@ -103,12 +104,12 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     assert_ne!(next, image);
     let all: Vec<String> = cluster.hosts.iter().map(digest).collect();
     assert!(all.iter().all(|found| *found == next), "{all:?}");
-    // Who is no node of the cluster any more is given nothing.
+    // A node that was removed from the cluster is denied access.
     first.ok(&["node", "rm", "--force", "host3"]);
     cluster.wait_for("it is shut out", || ask(third, second, &blob, &[]).starts_with("403 "));
 }
 
-/// From node to node by way of a manager, which comes to have nothing of it.
+/// Checks that an image can be copied between two nodes through a manager, which keeps no copy.
 fn copied_between_nodes(cluster: &Cluster) {
     cluster.host(1).ok(&["image", "copy", "node:host2/busybox", "node:host4/copied:1"]);
     assert!(!cluster.host(1).ok(&["images", "-a"]).contains("busybox"));
@@ -123,7 +124,7 @@ fn copied_between_nodes(cluster: &Cluster) {
     assert!(fails(cluster.host(1), "node:host9/busybox").contains("host9"));
 }
 
-/// Whether all that an image is for two platforms can be had from a host.
+/// Returns whether a host has the complete image for both amd64 and arm64.
 fn has_both(host: &Host, name: &str) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (format!("docker-daemon:{name}"), format!("oci:{}", dir.path().join("both").display()));
@@ -140,7 +141,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
     let name = "registry.orca/team/box:1";
     let (second, worker) = (cluster.host(2), cluster.host(4));
     second.ok(&["tag", "busybox", name]);
-    // Nodes come to know of each other a moment after they have joined.
+    // Nodes discover each other shortly after joining, so retry the push.
     cluster.wait_for("all managers have it", || {
         let output = second.orca(&["push", name]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -157,7 +158,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
     let own = image::manifest::Platform::host().architecture;
     assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), own);
     assert!(!has_both(worker, both) && has_both(cluster.host(1), both), "a worker has its own platform");
-    // For another platform builds find it all the same, and so does who looks into the registry.
+    // Builds and remote inspection can still find the other platform.
     let other = if own == "arm64" { "amd64" } else { "arm64" };
     let (platform, file) = (format!("linux/{other}"), format!("FROM {both}\n"));
     std::fs::write(dir.path().join("Dockerfile"), file).unwrap();
@@ -179,7 +180,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
     assert_eq!(worker.ok(&["run", "--rm", "--network", "none", name, "echo", "here"]), "here\n");
     worker.ok(&["tag", name, "registry.orca/team/mine"]);
     assert!(worker.fails(&["push", "registry.orca/team/mine"]).contains("push at one of them"));
-    // Who becomes a manager has all of them too, and what is removed at one is gone at all.
+    // A newly promoted manager receives all images. An image removed on one manager is removed on all.
     cluster.host(1).ok(&["node", "promote", "host4"]);
     let has = |number: usize| cluster.host(number).ok(&["images", "--format", "{{.Repository}}"]).contains("team/late");
     cluster.wait_for("the new manager has what it never pulled", || has(4) && has_both(cluster.host(4), both));
@@ -188,7 +189,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
     assert!(cluster.host(3).fails(&["pull", late]).contains("no manager knows it"));
 }
 
-/// The registry answers the first node alone, and only who is logged in.
+/// The registry is reachable only from the first node and requires a login.
 #[test]
 fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() {
     let mut cluster = start(2);
@@ -225,7 +226,8 @@ fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() 
     assert!(before.contains("@sha256:"), "{before}");
     first.ok(&["node", "update", "--availability", "active", "host2"]);
     cluster.wait_for("it is pushed", || as_ana(&["push", "-q", name]).0);
-    // The other node fetches what the service has named since before the push, and the task that runs goes on.
+    // The second node fetches the digest that the service was pinned to before the push. The existing task keeps
+    // running.
     deploy(2);
     assert_eq!(running(first), before);
     assert_eq!(running(cluster.host(2)).split(' ').nth(1), before.split(' ').nth(1));
@@ -263,7 +265,7 @@ fn a_node_whose_disk_lies_is_passed_over() {
     for host in ["host1", "host2"] {
         cluster.host(1).ok(&["node", "update", "--availability", "drain", host]);
     }
-    // The right one is known before the task is there.
+    // Make sure that the node with the intact copy is reachable before the task is created.
     cluster.wait_for("the right node is known", || ask(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 "));
     deploy(&cluster, 1);
     assert_eq!(places(cluster.host(1)), ["host3"]);

@@ -1,4 +1,5 @@
-//! Managers that come late, go, or come back with another disk; noise on every port, and calls that are nobody's to make.
+//! Tests for managers that join late, leave, or return with a lost or stale disk, and for garbage traffic and
+//! unauthorized calls.
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
@@ -6,11 +7,11 @@ use std::os::unix::net::UnixStream;
 use crate::cluster::{deploy, node_ls, places, start, with_busybox};
 use crate::hosts::{Cluster, Host};
 
-/// More entries than a log keeps behind a raft snapshot.
+/// More entries than the Raft log retains after a snapshot.
 const MANY: usize = 6_400;
 const AT_ONCE: usize = 32;
 
-/// Writes so many entries into the log.
+/// Appends `entries` entries to the Raft log.
 fn fill(host: &Host, entries: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -22,7 +23,7 @@ fn fill(host: &Host, entries: usize) {
             let mut control = control.clone();
             writers.spawn(async move {
                 for _ in 0..entries / AT_ONCE {
-                    // Of no task.
+                    // The request names no task, so it changes nothing.
                     control.set_intent(api::control::SetIntentRequest::default()).await.unwrap();
                 }
             });
@@ -63,10 +64,10 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), &first]);
     }
     cluster.wait_for("three managers", || managers(&cluster, 2) == 3);
-    // What the others' logs have forgotten has come in a raft snapshot.
+    // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
     assert!(snapshot.exists() && has(cluster.host(2), "early"));
-    // The leader itself is demoted, by its own word, and promoted again.
+    // The leader demotes itself and is then promoted again.
     let led = leader(&cluster, 1).unwrap();
     let name = cluster.host(led).name();
     cluster.host(led).ok(&["node", "demote", &name]);
@@ -77,7 +78,7 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
     cluster.host(other).ok(&["node", "promote", &name]);
     cluster.wait_for("three managers again", || managers(&cluster, other) == 3);
     cluster.wait_for("it is up to date", || has(cluster.host(led), "without"));
-    // One comes back without what was on its disk of the cluster's state: it is brought up to date, and the others never stop.
+    // A manager returns without its Raft data. It catches up while the others stay available.
     cluster.cut_power(led);
     std::fs::remove_dir_all(cluster.host(led).data_dir().join("raft")).unwrap();
     write(cluster.host(other), "meanwhile");
@@ -87,7 +88,7 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
     });
     write(cluster.host(led), "after");
     cluster.wait_for("all have it", || (1..=3).all(|number| has(cluster.host(number), "after")));
-    // One comes back with a disk of yesterday, and has acknowledged things that it does not know of.
+    // A manager returns with an old copy of its disk, which lacks entries that it has acknowledged.
     let data = cluster.host(led).data_dir();
     let (now, before) = (data.join("raft"), data.join("yesterday"));
     cluster.stop_daemon(led);
@@ -118,7 +119,7 @@ fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
     cluster.wait_for("it is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
     first.ok(&["node", "demote", "host1"]);
     cluster.wait_for("two are left that answer", || managers(&cluster, 4) == 2);
-    // The other one hands over when it ends.
+    // Restart host2, which transfers leadership on shutdown, until host4 is the leader.
     while leader(&cluster, 4) != Some(4) {
         cluster.stop_daemon(2);
         cluster.start_daemon(2);
@@ -130,7 +131,8 @@ fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
     assert!(has(cluster.host(3), "meanwhile"));
 }
 
-/// It hands the lead over while its own request is under way, which has to be asked again at another manager.
+/// The leader transfers leadership while its leave request is in flight, so the request must be retried on the other
+/// manager.
 #[test]
 fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
     let mut cluster = start(2);
@@ -146,11 +148,11 @@ fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
     let other = cluster.host(3 - led);
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
     write(other, "alone");
-    // Its agent may have been heard a last time while it left.
+    // Its agent may have sent one last heartbeat while leaving, so the status can lag.
     cluster.wait_for("it is down", || node_ls(other).contains(&format!("host{led} Down Active")));
 }
 
-/// What a host shows to others.
+/// Returns a host's TLS identity.
 pub fn identity(host: &Host) -> api::tls::Identity {
     let read = |name: &str| std::fs::read_to_string(host.data_dir().join("swarm").join(name)).unwrap();
     let place: serde_json::Value = serde_json::from_str(&read("node.json")).unwrap();
@@ -158,7 +160,7 @@ pub fn identity(host: &Host) -> api::tls::Identity {
     api::tls::Identity { ca: text("ca"), cert: text("certificate"), key: read("key.pem") }
 }
 
-/// Has a worker ask for what is a manager's, or another node's.
+/// Asserts that a worker is denied calls that are reserved for managers or for another node.
 async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) {
     use api::control::GetClusterRequest;
     use api::control::control_client::ControlClient;
@@ -177,7 +179,7 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     };
     let mut control = ControlClient::new(channel.clone());
     denied(control.get_cluster(GetClusterRequest {}).await.unwrap_err(), "not for a worker");
-    // As if a manager had asked it to.
+    // Pretend to forward the request on behalf of a manager.
     let mut request = tonic::Request::new(GetClusterRequest {});
     request.metadata_mut().insert("orca-on-behalf-of", of_manager.parse().unwrap());
     denied(control.get_cluster(request).await.unwrap_err(), "only managers ask on behalf");
@@ -189,7 +191,7 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     denied(membership.issue(issue).await.unwrap_err(), "for itself only");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
     denied(vote.unwrap_err(), "not for a worker");
-    // With a session in its name it would be given that node's secrets.
+    // A session in another node's name would receive that node's secrets.
     let node = model::NodeId::from_random(7).to_string();
     let description = Some(api::types::NodeDescription::default());
     let hello = Hello { protocol: api::protocol::SESSION.lowest, node, description, ..Hello::default() };
@@ -198,7 +200,7 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     denied(session.unwrap_err(), "the certificate is not of node");
 }
 
-/// Has somebody with a token join as a node that is there, whose id and public key are no secret.
+/// Asserts that a token holder cannot join as an existing node, whose ID and public key are not secret.
 async fn supplant(token: &str, manager: &str, victim: api::tls::Identity) {
     let token: model::JoinToken = token.trim().parse().unwrap();
     let (config, address) =
@@ -236,13 +238,13 @@ fn noise_on_every_port_harms_nobody() {
     let noise: Vec<u8> = (0..100_000_u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     for begin in [&b""[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut stream = UnixStream::connect(socket.strip_prefix("unix://").unwrap()).unwrap();
-        // The daemon may have hung up.
+        // The daemon may already have closed the connection.
         let _ = stream.write_all(begin).and_then(|()| stream.write_all(&noise));
     }
     assert_eq!(node_ls(first), ["host1 Ready Active Leader", "host2 Ready Active"]);
     assert_eq!(places(first), ["host1", "host2"], "nothing was started again");
     let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
-    // A worker's certificate is good for what a worker does.
+    // A worker's certificate authorizes only worker calls.
     let (worker, shown) = (identity(cluster.host(2)), identity(first));
     let certificate: String = shown.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
     cluster.host(2).on_its_network(|| {
@@ -252,7 +254,7 @@ fn noise_on_every_port_harms_nobody() {
     });
     let other = cluster.host(2).ok(&["ps", "-q", "--no-trunc"]);
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
-    // Nor is a manager's good for longer than it is one, on a stream that it has opened before.
+    // A manager's certificate loses its rights on demotion, even on a stream that was opened earlier.
     first.ok(&["node", "promote", "host2"]);
     cluster.wait_for("two managers", || managers(&cluster, 1) == 2);
     let manager = identity(cluster.host(2));
@@ -265,7 +267,7 @@ fn noise_on_every_port_harms_nobody() {
         .on_its_network(|| tokio::runtime::Runtime::new().unwrap().block_on(outstay(manager, &address, demote)));
 }
 
-/// Has a manager open a stream for entries, and use it only when it is none any more.
+/// Opens a Raft append stream as a manager, and asserts that the stream is denied after `demote` runs.
 async fn outstay(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
     let (config, address) = (manager.client().unwrap().into(), format!("{other}:2377").parse().unwrap());
     let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();

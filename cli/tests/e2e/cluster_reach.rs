@@ -1,4 +1,4 @@
-//! Containers of other nodes, reached from any manager.
+//! Tests for accessing containers on other nodes from any manager.
 
 use std::io::Read;
 use std::process::{Child, Stdio};
@@ -25,7 +25,7 @@ fn deploy(host: &Host) {
     host.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
 }
 
-/// The name and the id of the task on a node.
+/// Returns the name and ID of the task on `node`.
 fn task_on(host: &Host, node: &str) -> (String, String) {
     let text = host.ok(&["stack", "ps", "shop", "--no-trunc", "--format", "{{.Node}} {{.Name}} {{.ID}}"]);
     let line = text.lines().find(|line| line.starts_with(node)).unwrap();
@@ -53,7 +53,7 @@ fn a_container_is_reached_from_every_manager() {
     deploy(first);
     cluster.wait_for("a task a node", || places(first) == ["host1", "host2", "host3"]);
     let (name, task) = task_on(first, "host3");
-    // A process, its exit codes, its streams; from the leader and from another manager.
+    // `exec` passes exit codes and streams, both from the leader and from another manager.
     first.ok(&["exec", &name, "sh", "-c", "echo mark > /mark"]);
     let own = third.ok(&["ps", "-q", "--no-trunc"]);
     let own = own.trim();
@@ -76,7 +76,7 @@ fn a_container_is_reached_from_every_manager() {
         terminal.wait_for("got line");
         assert_eq!(terminal.code(), Some(3));
     }
-    // Files, processes, use, details.
+    // `cp`, `diff`, `top`, `stats` and `inspect`.
     let given = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(given.path(), "given\n").unwrap();
     second.ok(&["cp", given.path().to_str().unwrap(), &format!("{name}:/given")]);
@@ -89,7 +89,7 @@ fn a_container_is_reached_from_every_manager() {
     assert_eq!(stats.lines().count(), 2, "{stats}");
     assert_eq!(first.ok(&["inspect", "-f", "{{.Id}}", &name]).trim(), own);
     assert_eq!(first.ok(&["inspect", "-f", "{{.Description.Hostname}}", "host3"]), "host3\n");
-    // What happens on all nodes, and on one.
+    // Events from all nodes, and filtered to one node.
     let events = ["events", "--since", "10m", "--until", "0s", "--filter", "event=start", "--format"];
     let format = "{{index .Actor.Attributes \"node\"}}";
     let of = |more: &[&str]| {
@@ -100,26 +100,26 @@ fn a_container_is_reached_from_every_manager() {
     };
     assert_eq!(of(&[]), ["host1", "host2", "host3"]);
     assert_eq!(of(&["--filter", "node=host3"]), ["host3"]);
-    // And to what the managers keep, with who wanted it.
+    // Cluster events record the user who made the change.
     let kept = second.ok(&["events", "--since", "10m", "--until", "0s", "--filter", "scope=swarm"]);
     let has = |words: &[&str]| kept.lines().any(|line| words.iter().all(|word| line.contains(word)));
     assert!(
         has(&["service create", "name=shop_web", "by=root@host1"]) && has(&["node create", "name=host3"]),
         "{kept}"
     );
-    // What is not answered for others, and who may not ask.
+    // `rm` is not forwarded to other nodes, and workers cannot access remote containers.
     assert!(first.fails(&["rm", &name]).contains("No such container"));
     assert!(first.fails(&["exec", "nobody", "true"]).contains("No such container: nobody"));
     let error = third.fails(&["exec", &here, "true"]);
     assert!(error.contains("No such container") && error.contains("not a manager"), "{error}");
-    // As on the own node, a process has no more input once its client has gone.
+    // As on the local node, an exec process gets EOF on stdin when its client disconnects.
     let mut client = second.orca_command(&["exec", "-i", &name, "cat"]);
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     cluster.wait_for("it runs", || first.ok(&["top", &name]).contains(" cat"));
     client.kill().unwrap();
     client.wait().unwrap();
     cluster.wait_for("it has ended too", || !first.ok(&["top", &name]).contains(" cat"));
-    // Output is followed to its end.
+    // `logs -f` and `attach` stream until the container exits.
     let mut follower = spawn(second, &["logs", "-f", &name]);
     let mut begin = [0; 6];
     follower.stdout.as_mut().unwrap().read_exact(&mut begin).unwrap();
@@ -130,10 +130,11 @@ fn a_container_is_reached_from_every_manager() {
     first.ok(&["exec", &name, "touch", "/stop"]);
     assert_eq!(ended(follower), (Some(0), "end\n".into(), String::new()));
     assert_eq!(ended(attached), (Some(0), "end\n".into(), String::new()));
-    // Of one that has ended there are still output and details.
+    // The logs and details of an exited container are still available.
     assert_eq!(second.ok(&["logs", &name]), "begin\nend\n");
     assert!(first.fails(&["exec", &name, "true"]).contains("node host3: "));
-    // The lines of all tasks are in the order of time; those of tasks that begin later follow, until there is no service any more.
+    // Service logs are merged by time. Following picks up tasks that start later, and stops when the service is
+    // removed.
     assert_eq!(second.ok(&["service", "logs", "--raw", "--since", "10m", "shop_web"]), "begin\nbegin\nbegin\nend\n");
     let told = tempfile::NamedTempFile::new().unwrap();
     let mut follower = second.orca_command(&["service", "logs", "-f", "--no-task-ids", "--tail", "1", "shop_web"]);
@@ -186,7 +187,7 @@ fn a_node_that_is_gone_is_said_to_be() {
     let error = first.fails(&["logs", "-f", &lost]);
     assert!(error.contains("node host3 is down"), "{error}");
     assert!(begin.elapsed().as_secs() < 3, "nobody waits for what is known to be down");
-    // Its daemon alone may come and go: the next call waits for it.
+    // If only the daemon restarts, the next call waits for it to reconnect.
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
     let first = cluster.host(1);
@@ -196,7 +197,7 @@ fn a_node_that_is_gone_is_said_to_be() {
     events.kill().unwrap();
     let warned = ended(events).2;
     assert!(warned.contains("node host3 is missing"), "{warned}");
-    // Who follows a service is told too, and has the lines of who took over.
+    // `service logs -f` also warns about the lost node, and prints the logs of the replacement task.
     let lines = || std::fs::read_to_string(lines.path()).unwrap();
     cluster.wait_for("the next task's lines are there", || lines().ends_with("    | begin\n"));
     assert!(lines().starts_with("shop_web.") && lines().lines().count() == 1, "{}", lines());

@@ -1,4 +1,4 @@
-//! Daemons that give way to other programs, and clusters whose managers are of several releases.
+//! Tests for in-place daemon upgrades, and for clusters whose managers run different versions.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::cluster::{node_ls, places, with_busybox};
 use crate::hosts::{Cluster, Host};
 use crate::traffic::load;
 
-/// A program of this test's own, as an upgrade puts another into its file.
+/// Copies the `orca` binary into `dir`, because an upgrade overwrites the executable.
 fn copy_of_orca(dir: &Path) -> PathBuf {
     let program = dir.join("orca");
     std::fs::copy(env!("CARGO_BIN_EXE_orca"), &program).unwrap();
@@ -20,7 +20,7 @@ fn write_program(path: &Path, content: &[u8]) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// A process on a host, by its command line.
+/// Returns the highest PID on a host whose command line matches `pattern`.
 fn pid(host: &Host, pattern: &str) -> String {
     host.run(&["sh", "-c", &format!("pgrep -f '{pattern}' | sort -n | tail -n 1")]).trim().to_owned()
 }
@@ -37,12 +37,13 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     let dir = tempfile::tempdir().unwrap();
     let program = copy_of_orca(dir.path());
     let mut cluster = Cluster::start(&program, 2);
-    // The upgrade of the first replaces its file, which is not to be that of the second.
+    // Upgrading host1 replaces its executable, so host2 must use a different file.
     restart_as_this_release(&mut cluster, 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let (host, second) = (cluster.host(1), cluster.host(2));
-    // One is asked all the time, by name and from outside: its names, its addresses and its process stay.
+    // Query a container continuously, by name and from outside. Its DNS name, addresses and process must survive the
+    // upgrade.
     host.ok(&["network", "create", "n"]);
     let web = "mkdir /w; printf ok > /w/index.html; exec httpd -f -h /w";
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
@@ -50,7 +51,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
                printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 $at 80 | grep ok || echo lost; usleep 20000; done";
     host.ok(&["run", "-d", "--name", "client", "--network", "n", "busybox", "sh", "-c", ask]);
     let answers = |host: &Host| host.ok(&["logs", "client"]).matches("ok").count();
-    // So is a task beside it, across the mesh.
+    // Also query a task on the same node across the overlay network.
     host.ok(&["network", "create", "-d", "overlay", "--attachable", "across"]);
     let far = "service create -q --name far --network across --constraint node.hostname==host1 --update-monitor 0s \
                --stop-grace-period 0s busybox sh -c";
@@ -58,7 +59,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     let ask = ask.replace("web", "far");
     second.ok(&["run", "-d", "--name", "client", "--network", "across", "busybox", "sh", "-c", &ask]);
     cluster.wait_for("they answer", || answers(host) > 5 && answers(second) > 5);
-    // Its first questions may have come before its node knew the way.
+    // The first requests may have been sent before the client's node had a route.
     let lost_across = || second.ok(&["logs", "client"]).matches("lost").count();
     let lost_at_first = lost_across();
     cluster.outside("10.77.0.200/24", "fd77::200/64");
@@ -71,7 +72,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
-    // What is no program, or none that reads what is here, is refused before anything ends.
+    // A file that is not executable, or that cannot read the on-disk formats, is rejected before anything stops.
     let next = dir.path().join("next");
     write_program(&next, b"hello");
     let error = refused(&next);
@@ -80,7 +81,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     let error = refused(&next);
     assert!(error.contains("orca 0.0.1 reads the node's identity up to version 0"), "{error}");
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
-    // One that does not come up: the one before goes on.
+    // If the new binary fails to start, the previous one takes over again.
     let real = env!("CARGO_BIN_EXE_orca");
     let script =
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
@@ -89,7 +90,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     assert!(error.contains("did not come up") && error.contains("no such luck"), "{error}");
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers.clone(), daemon.clone()));
     assert_eq!(std::fs::read(&program).unwrap().len(), std::fs::read(real).unwrap().len());
-    // The same program with something behind its end is another one.
+    // Appending bytes to the binary makes it count as a new version.
     let mut bytes = std::fs::read(real).unwrap();
     bytes.extend(b"next");
     write_program(&next, &bytes);
@@ -136,7 +137,7 @@ fn three_have_one_state(host: &Host) {
     assert!(states.len() == 3 && states.iter().all(|state| *state == states[0]), "{told}");
 }
 
-/// Writes one label after the other at a manager, and tells those that were taken.
+/// Script that sets a series of labels through a manager and prints each accepted label.
 const WRITES: &str =
     "for n in 1 2 3 4 5 6 7 8; do $0 node update --label-add $1$n=yes host1 >&2 || exit; echo $1$n; done";
 
@@ -148,7 +149,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     with_busybox(&cluster);
     cluster.form(3, 0);
     cluster.wait_for("three managers", || managers(&cluster, 1) == 3);
-    // A node that brings something which the older ones do not know stays out, and keeps what it has.
+    // A node whose import needs a feature that older managers lack cannot join, and keeps its local state.
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "services:\n  a:\n    image: busybox\n    command: sleep 600\n    stop_grace_period: 0s\n";
@@ -169,7 +170,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
         let error = cluster.host(4).fails(&["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"]);
         assert!(error.contains("import approvals, which not all managers know yet"), "{error}");
-        // Another one is written to all the while.
+        // Keep writing through another manager during the restart.
         let other = cluster.host(number % 3 + 1);
         let mut writer = Command::new("sh");
         writer.args(["-c", WRITES, other.program().to_str().unwrap(), &format!("during{turn}n")]);
@@ -181,7 +182,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
         assert!(written.status.success(), "{written:?}");
         labels.extend(String::from_utf8_lossy(&written.stdout).lines().map(str::to_owned));
     }
-    // All know it: the node joins, and its container does not notice.
+    // All managers now support imports. The node joins without restarting its container.
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let join = ["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"];
@@ -196,13 +197,13 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     assert_eq!(level(first), api::levels::LEVEL.to_string());
     assert_eq!(cluster.host(4).ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]), container);
     assert!(cluster.host(4).fails(&["swarm", "leave"]).contains("projects mine run on this node only"));
-    // Each has the same state, with everything that was acknowledged.
+    // All managers have the same state, including every acknowledged write.
     three_have_one_state(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);
     assert!(labels.iter().all(|label| written.contains(label)), "{written}");
 }
 
-/// Deploys tasks that run a program of this name in `dir`; what was said beside the output.
+/// Deploys a stack whose tasks run the script `name` in `dir`. Returns the command's stderr.
 fn release(host: &Host, dir: &Path, name: &str) -> String {
     write_program(&dir.join(name), b"#!/bin/sh\nwhile :; do sleep 600; done\n");
     let text = format!(
@@ -228,7 +229,7 @@ fn release(host: &Host, dir: &Path, name: &str) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// The processes of this release on all hosts.
+/// Returns the host name and PID of every process of release `name`.
 fn running(cluster: &Cluster, name: &str) -> Vec<String> {
     let mut found = Vec::new();
     for host in &cluster.hosts {
@@ -238,7 +239,7 @@ fn running(cluster: &Cluster, name: &str) -> Vec<String> {
     found
 }
 
-/// With `ORCA_PREVIOUS=/path/to/orca` the nodes begin as that earlier build, held to the level before.
+/// With `ORCA_PREVIOUS=/path/to/orca`, the nodes start as that earlier build, limited to the previous feature level.
 #[test]
 fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     let before = (api::levels::LEVEL - 1).to_string();
@@ -267,7 +268,7 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     whole(&cluster, 1);
     release(cluster.host(1), dir.path(), "one");
     assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4"]);
-    // An older one leads. Level 1 cannot unset a variable.
+    // The leader still runs the older version. Feature level 1 cannot unset a variable.
     upgrade(&mut cluster, 2);
     let (second, warning) = (cluster.host(2), "service shop_web keeps what its image says of HAS_NO_VALUE");
     let said = release(second, dir.path(), "two");
@@ -281,7 +282,7 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     second.ok(&["stack", "rollback", "shop", "1"]);
     runs(&cluster, [4, 0]);
     three_have_one_state(second);
-    // At level 1 the way back is an update as any other: one that fails is taken back, and that is no success.
+    // At feature level 1 a rollback is an ordinary update. If it fails, it is itself rolled back and the command fails.
     upgrade(&mut cluster, 1);
     std::fs::remove_file(dir.path().join("two")).unwrap();
     let output = cluster.host(2).orca(&["stack", "rollback", "shop", "2"]);
@@ -289,7 +290,8 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     runs(&cluster, [4, 0]);
     assert_eq!(level(cluster.host(2)), before);
     three_have_one_state(cluster.host(2));
-    // The last manager: no container notices that the level goes up, and the worker of before still does as it is told.
+    // Upgrade the last manager. Raising the feature level restarts no container, and the old worker still runs its
+    // assignments.
     let processes = running(&cluster, "one");
     upgrade(&mut cluster, 3);
     let second = cluster.host(2);

@@ -1,4 +1,4 @@
-//! `orca up` and `orca down`.
+//! Tests for `orca up` and `orca down`.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -139,7 +139,7 @@ services:
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "what it depends on runs on");
     let logs = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap(), "logs"], args].concat());
     assert!(!logs(&[]).contains("hidden") && logs(&["quiet"]).contains("hidden"));
-    // What is on standard input can be read once only.
+    // A Compose file on standard input can be read only once.
     let input = std::fs::File::open(&file).unwrap();
     assert!(node.orca_command(&["down", "-f", "-"]).stdin(input).status().unwrap().success());
     assert_eq!(node.ok(&["ps", "-aq"]), "");
@@ -167,7 +167,7 @@ services:
         assert!(lines.any(|line| line.unwrap() == "web-1  | up"));
         (child, lines)
     };
-    // What the named service depends on runs on, as in Compose.
+    // Dependencies of the named service keep running, as in Docker Compose.
     for (args, left) in [(&["web"][..], "fg-db-1\n"), (&[][..], "")] {
         let (mut child, mut lines) = begin(args);
         let pid = rustix::process::Pid::from_child(&child);
@@ -176,7 +176,7 @@ services:
         assert_eq!(child.wait().unwrap().code(), Some(130));
         assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), left);
     }
-    // So does `down`, and the command ends with it.
+    // `down` also stops the application, and the attached `up` then exits.
     let (mut child, _lines) = begin(&[]);
     node.ok(&["down", "-f", file.to_str().unwrap()]);
     assert!(child.wait().unwrap().success());

@@ -1,4 +1,4 @@
-//! Flags of `orca compose` and its verbs, with the meaning that they have in Compose.
+//! Tests that the flags of `orca compose` and its subcommands behave as in Docker Compose.
 
 use std::process::Output;
 
@@ -29,7 +29,8 @@ fn text(output: &Output) -> (String, String) {
 fn what_the_foreground_shows_and_when_it_ends() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
-    // A job that succeeds goes by; one that fails ends everything with its code, which nothing else does here.
+    // A job that succeeds is ignored. The failing job is the only thing that stops the project, and it sets the exit
+    // code.
     let all = |args: &[&str]| {
         let args = [&["compose", "--profile", "jobs", "up", "--abort-on-container-failure"], args].concat();
         let output = node.orca(&args);
@@ -54,7 +55,7 @@ fn what_the_foreground_shows_and_when_it_ends() {
     ] {
         assert!(!node.orca(&[&["up"], wrong].concat()).status.success(), "{wrong:?}");
     }
-    // Dependencies are made anew only when asked for.
+    // Dependencies are recreated only on request.
     node.ok(&["up", "-d"]);
     let id = |name: &str| node.ok(&["inspect", "-f", "{{.Id}}", name]);
     let (web, db) = (id("shop-web-1"), id("shop-db-1"));
@@ -78,7 +79,7 @@ services:
     node.file(".env", "COLOUR=red\n");
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     compose(&["up", "-d", "web"]);
-    // A service of the file that has no container is no error, and one that the file does not have is.
+    // A service without containers is not an error, but a service that is not in the file is.
     assert_eq!((compose(&["ps", "-q", "db"]), compose(&["stop", "db"])), (String::new(), String::new()));
     compose(&["down", "db"]);
     assert!(node.fails(1, &["compose", "ps", "-q", "dp"]).contains("No such service: dp"));
@@ -86,16 +87,16 @@ services:
     assert!(node.fails(1, &["compose", "-p", "other", "start"]).contains("no container to start"));
     node.file("jobs.yml", "services: {job: {image: busybox, profiles: [jobs]}}");
     assert!(node.fails(1, &["up", "-d", "-f", "jobs.yml"]).contains("no service selected"));
-    // Commands have variables of `.env`, and an entrypoint of several words.
+    // `exec` and `run` take variables from `.env`, and `--entrypoint` accepts several words.
     assert_eq!(compose(&["exec", "-T", "-e", "COLOUR", "web", "sh", "-c", "echo $COLOUR"]), "red\n");
     let args = ["run", "--rm", "-T", "-e", "COLOUR", "--entrypoint", "sh -c 'echo $COLOUR $0'", "web", "more"];
     assert_eq!(compose(&args), "red more\n");
-    // What was run by hand is nobody's own container: it is reached last and listed only with --all.
+    // A one-off container is not a replica. `exec` picks it last, and `ps` lists it only with `--all`.
     compose(&["run", "-d", "--name", "by-hand", "web"]);
     assert_eq!(compose(&["exec", "-T", "web", "hostname"]), node.ok(&["exec", "habits-web-1", "hostname"]));
     let names = |flag: &str| compose(&["ps", flag, "--format", "{{.Name}}"]);
     assert_eq!((names("--orphans"), names("-a")), ("habits-web-1\n".into(), "by-hand\nhabits-web-1\n".into()));
-    // Nobody waits ten minutes for what gives way.
+    // `-t 0` overrides the ten-minute grace period of the container being replaced.
     node.file("compose.yml", &file.replace("0.05", "0.06"));
     compose(&["up", "-d", "-t", "0", "web"]);
     assert!(compose(&["top", "web"]).starts_with("SERVICE   #"));
@@ -110,7 +111,7 @@ fn verbs_and_their_manner() {
     node.file("compose.yml", FILE);
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     let said = |args: &[&str]| text(&node.orca(&[&["compose"], args].concat())).1;
-    // Progress as lines, as objects, or not at all; contradictions and unknown words are refused.
+    // Progress is plain text, JSON or suppressed. Conflicting flags and unknown values are rejected.
     assert!(said(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1  Started\n"));
     assert_eq!(said(&["--progress", "quiet", "restart", "-t", "0"]), "");
     let lines = said(&["--progress=json", "up", "-d", "--force-recreate"]);
@@ -127,7 +128,7 @@ fn verbs_and_their_manner() {
     let mut coloured = node.orca_command(&["compose", "--ansi", "always", "logs"]);
     let coloured = text(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
     assert!(coloured.contains("\x1b[") && !compose(&["--parallel", "-1", "logs"]).contains("\x1b["));
-    // What the file no longer has.
+    // Orphans: services that are no longer in the file.
     node.ok(&["compose", "-p", "other", "up", "-d", "db"]);
     assert_eq!(compose(&["ls", "-q", "--filter", "name=^sh"]), "shop\n");
     node.file("compose.yml", &FILE.replace("  web:", "  app:"));

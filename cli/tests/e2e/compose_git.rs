@@ -1,10 +1,10 @@
-//! Compose files from git repositories.
+//! Tests for Compose files loaded from Git repositories.
 
 use std::process::{Child, Command, Output};
 
 use crate::support::Node;
 
-/// A repository that is served on the host's loopback.
+/// A node with a Git repository served on its loopback interface.
 pub struct Served {
     pub node: Node,
     server: Child,
@@ -54,7 +54,7 @@ impl Served {
         served
     }
 
-    /// Runs orca on the host that reaches the repository.
+    /// Runs `orca` in the node's network namespace, where the repository is reachable.
     pub fn orca(&self, args: &[&str]) -> Output {
         let mut command = self.node.host_command(env!("CARGO_BIN_EXE_orca"));
         command.env("ORCA_HOST", self.node.address()).env("XDG_CACHE_HOME", self.node.files().join("cache"));
@@ -67,7 +67,7 @@ impl Served {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Commits what is in `work`, and brings it to the server.
+    /// Commits the contents of `work` and pushes them to the server.
     pub fn publish(&self) {
         commit(&self.node);
         git(&self.node, &["push", "-q", "../served/shop.git", "main"]);
@@ -87,7 +87,7 @@ fn git(node: &Node, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// Commits all that is there; the commit.
+/// Commits all changes and returns the commit ID.
 fn commit(node: &Node) -> String {
     git(node, &["add", "-A"]);
     git(node, &["-c", "user.name=t", "-c", "user.email=t@t", "commit", "-q", "-m", "change"]);
@@ -103,12 +103,12 @@ fn an_application_comes_from_a_repository() {
     served.ok(&["compose", "-p", "shop", "-f", url, "up", "-d", "--yes"]);
     assert_eq!(served.node.ok(&["exec", "shop-web-1", "cat", "/pages/index.html"]), "hello\n");
     served.ok(&["compose", "-p", "shop", "-f", url, "down"]);
-    // A branch is asked for anew; a commit is what it was, without a server, too.
+    // A branch is fetched every time. A commit is cached and works even without the server.
     let before = git(&served.node, &["rev-parse", "HEAD"]);
     served.node.file("work/deploy/web.env", "GREETING=two\n");
     served.publish();
     assert!(served.ok(&["compose", "-f", url, "config"]).contains("GREETING: two"));
-    // In files, and beside others.
+    // Git URLs also work in `include` and `extends`, alongside local services.
     served.node.file(
         "compose.yaml",
         "name: mine\ninclude: ['git://127.0.0.1/shop.git#main:part.yaml']\nservices: {own: {image: x}}\n",

@@ -1,4 +1,4 @@
-//! What `orca compose` leaves, removes and makes again: orphans, images, volumes, and names.
+//! Tests for what `orca compose` keeps, removes and recreates: orphans, images, volumes and container names.
 
 use crate::support::Node;
 
@@ -104,7 +104,7 @@ services:
     assert!(!left.contains("shop-made") && !left.contains("named") && left.contains("busy\n"), "{left}");
     node.fails(1, &["compose", "down", "--rmi", "some"]);
 
-    // The project's name is enough, where there is no file.
+    // Without a Compose file, the project name is enough.
     node.ok(&["tag", "busybox", "named"]);
     node.ok(&["tag", "busybox", "shop-made"]);
     node.ok(&["up", "-d", "named"]);
@@ -114,7 +114,7 @@ services:
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
     assert_eq!(node.ok(&["ps", "-a", "--format", "{{.Names}}"]), "user\n");
-    // Images go also when their services are down already.
+    // Images are removed even if their services are already down.
     node.ok(&["compose", "down", "--rmi", "all", "made"]);
     let left = images(&node);
     assert!(!left.contains("shop-made") && left.contains("named"), "{left}");
@@ -139,7 +139,7 @@ services:
     lines.sort();
     assert_eq!(lines, ["shop_made_1 shop_made", "shop_web_1 busybox", "shop_web_2 busybox"]);
     assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.Memory}}", "shop_web_1"]), "67108864\n");
-    // The same containers, whatever the manner of names.
+    // Switching the naming style does not recreate the containers.
     let id = node.ok(&["inspect", "-f", "{{.Id}}", "shop_web_1"]);
     node.ok(&["up", "-d", "web"]);
     assert!(node.ok(&["compose", "ps", "-q", "--no-trunc", "web"]).contains(&id));

@@ -1,4 +1,4 @@
-//! What is done to a Compose application that runs.
+//! Tests for commands that operate on a running Compose application.
 
 use crate::support::Node;
 
@@ -113,7 +113,7 @@ volumes: {data: {}}
 ";
     node.file("compose.yml", file);
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "web"]), "db\nseed\n");
-    // What was stopped waits, too.
+    // Stopped services also wait for their dependencies when they start again.
     for verbs in [&["up", "-d"][..], &["stop"], &["start"], &["stop"], &["up", "-d"]] {
         node.ok(&[&["compose"], verbs].concat());
     }
@@ -145,7 +145,7 @@ fn what_is_created_waits_to_be_started() {
     );
     assert_eq!(states(), "shop-db-1 created\nshop-web-1 created\n");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "shop_data\n");
-    // Nobody answers at its port: others may have it.
+    // A container that is only created does not hold its published port.
     node.ok(&["run", "--rm", "-p", "8080:80", "busybox", "true"]);
     compose(&["start", "db"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 created\n");
@@ -164,7 +164,7 @@ fn what_is_created_waits_to_be_started() {
     compose(&["stop"]);
     compose(&["up", "-d"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "as soon as the command returns");
-    // A service without containers leaves its port to others.
+    // A service scaled to zero releases its port.
     compose(&["scale", "web=0"]);
     node.wait_for("its port is free", || {
         node.orca(&["run", "--rm", "-p", "8080:80", "busybox", "true"]).status.success()
@@ -201,7 +201,7 @@ configs: {conf: {content: 'hello '}}
     node.ok(&["start", "-a", "twice"]);
     node.ok(&["rm", "twice"]);
     assert_eq!(std::fs::read_dir(node.run_dir().join("secrets")).unwrap().count(), 0);
-    // Orphans go when asked, other services of the file stay.
+    // `--remove-orphans` removes orphans but keeps other services that are in the file.
     compose(&["up", "-d", "old"]);
     node.file("compose.yml", &file.replace("  old:", "  new:"));
     compose(&["run", "--rm", "-T", "--remove-orphans", "once", "true"]);

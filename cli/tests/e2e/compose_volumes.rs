@@ -1,4 +1,4 @@
-//! Anonymous volumes of a Compose application: who has them when its containers are made anew, and when they go.
+//! Tests for anonymous volumes in Compose: how recreated containers inherit them, and when they are removed.
 
 use crate::support::{Node, busybox};
 
@@ -34,7 +34,7 @@ fn read(node: &Node) -> String {
     node.ok(&["exec", "shop-db-1", "sh", "-c", "cat /data/x /state/x 2>/dev/null; true"])
 }
 
-/// Prunes volumes again and again while it lives.
+/// A background process that runs `volume prune` in a loop.
 struct Pruning(std::process::Child);
 
 impl Pruning {
@@ -64,7 +64,7 @@ fn a_prune_takes_nothing_that_is_handed_over_or_about_to_be_used() {
         assert_eq!(read(&node), "kept\nkept\n");
     }
     pruning.end();
-    // Of a replica that is not wanted any more, and then of a service that is not.
+    // Prune removes the volumes of a scaled-down replica, and then those of a removed service.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     node.ok(&["up", "-d"]);
     node.wait_for("the second is gone", || !node.ok(&["ps", "-a"]).contains("shop-db-2"));
@@ -86,7 +86,7 @@ fn a_prune_takes_nothing_that_is_handed_over_or_about_to_be_used() {
     assert_eq!(volumes(&node), 0);
 }
 
-/// The next version of the application.
+/// Changes the Compose file so that the service must be recreated.
 fn change(node: &Node, round: u32) {
     node.file("compose.yml", &FILE.replace("ROUND: '1'", &format!("ROUND: '{round}'")));
 }
@@ -100,7 +100,7 @@ fn the_next_container_has_those_of_the_one_before() {
     node.ok(&["up", "-d"]);
     assert_eq!(node.ok(&["exec", "shop-db-1", "sh", "-c", "echo $ROUND"]), "2\n");
     assert_eq!((read(&node).as_str(), volumes(&node)), ("kept\nkept\n", 2));
-    // An image that fails on the way is no reason to lose them, nor is the daemon's end at any moment.
+    // The volumes survive an update with a missing image, and a daemon crash in the middle of an update.
     node.file(
         "compose.yml",
         &FILE.replace("stateful", "absent").replace("    volumes", "    pull_policy: never\n    volumes"),
@@ -119,7 +119,7 @@ fn the_next_container_has_those_of_the_one_before() {
     assert!(up.wait().unwrap().success(), "it has waited on");
     assert_eq!(node.ok(&["exec", "shop-db-1", "sh", "-c", "echo $ROUND"]), "4\n");
     assert_eq!((read(&node).as_str(), volumes(&node)), ("kept\nkept\n", 2));
-    // What holds nothing of its own is no reason to keep: a prune takes what nobody has.
+    // Prune removes only unused volumes, so the inherited ones stay.
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(read(&node), "kept\nkept\n");
     node.ok(&["down", "-v"]);
@@ -142,7 +142,7 @@ fn they_are_renewed_and_go_when_that_is_asked_for() {
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volumes(&node), 2);
     node.fails(1, &["up", "-d", "-V", "--no-recreate"]);
-    // A replica that comes back finds its own.
+    // A replica that is scaled up again gets its previous volumes back.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     assert_eq!(volumes(&node), 4);
     node.ok(&["exec", "shop-db-2", "sh", "-c", "echo mine > /data/x"]);
@@ -150,7 +150,7 @@ fn they_are_renewed_and_go_when_that_is_asked_for() {
     node.ok(&["up", "-d", "--scale", "db=2"]);
     assert_eq!(node.ok(&["exec", "shop-db-2", "cat", "/data/x"]), "mine\n");
     assert_eq!((read(&node).as_str(), volumes(&node)), ("second\nsecond\n", 4));
-    // One command's container takes its own along with --rm, and keeps them without.
+    // A one-off container's volumes are removed with `--rm` and kept without it.
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "db", "echo", "once"]), "once\n");
     assert_eq!(volumes(&node), 4);
     node.ok(&["compose", "run", "-T", "--name", "once", "db", "true"]);

@@ -1,4 +1,4 @@
-//! `orca compose watch` and `up --watch`, with real files and containers.
+//! Tests for `orca compose watch` and `up --watch`, with real files and containers.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ struct Session {
     watcher: Child,
 }
 
-/// Starts `orca compose ARGS` and waits until it watches.
+/// Creates the test project, starts `orca compose ARGS` and waits until it is watching.
 fn watching(args: &[&str]) -> Session {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
@@ -48,7 +48,7 @@ fn watching(args: &[&str]) -> Session {
     watching_on(node, args)
 }
 
-/// The same with the files that are there.
+/// Like [`watching`], but uses the files that already exist on `node`.
 fn watching_on(node: Node, args: &[&str]) -> Session {
     let output = File::create(node.files().join("output")).unwrap();
     let errors = output.try_clone().unwrap();
@@ -73,7 +73,7 @@ impl Session {
         self.node.wait_for(&what, || self.sh(container, script) == expected);
     }
 
-    /// Ends it as Ctrl-C does.
+    /// Sends SIGINT, as Ctrl-C does. Returns the node, the exit code and the output.
     fn interrupt(mut self) -> (Node, Option<i32>, String) {
         let pid = rustix::process::Pid::from_child(&self.watcher);
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
@@ -88,11 +88,11 @@ fn changes_come_to_the_containers() {
     let session = watching(&["watch"]);
     let node = &session.node;
     let src = |name: &str| -> PathBuf { node.files().join("src").join(name) };
-    // What was there, and nothing that is ignored.
+    // The initial sync copies existing files, except ignored ones.
     for container in ["live-web-1", "live-web-2"] {
         session.shows(container, "cat /app/first; ls /app", "1first\n");
     }
-    // A save as editors do it, a new directory, and a name with a space.
+    // An editor-style save by rename, a new directory, and a name with a space.
     node.file("src/.first.tmp", "2");
     std::fs::rename(src(".first.tmp"), src("first")).unwrap();
     node.file("src/new/deep/a b", "3");
@@ -100,11 +100,11 @@ fn changes_come_to_the_containers() {
     node.file("src/.git/HEAD", "x");
     session.shows("live-web-2", "cat /app/first '/app/new/deep/a b'", "23");
     session.shows("live-web-1", "cat /app/first '/app/new/deep/a b'; ls -A /app", "23first\nnew\n");
-    // What goes here goes there; what is the container's own stays.
+    // Deletions are synced. Files created in the container are kept.
     session.sh("live-web-1", "echo own > /app/own");
     std::fs::remove_dir_all(src("new")).unwrap();
     session.shows("live-web-1", "ls -A /app", "first\nown\n");
-    // Restarts: of the service that asks for it, and with its files.
+    // Only the service with the matching rule restarts, after its files are synced.
     session.shows("live-web-1", "wc -l < /starts", "1\n");
     let before = node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]);
     node.file("web.conf", "2");
@@ -112,7 +112,7 @@ fn changes_come_to_the_containers() {
     assert_eq!(node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]), before);
     node.file("db.conf", "2");
     node.wait_for("db is restarted", || node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]) != before);
-    // Commands, only for what is included.
+    // `sync+exec` runs only for included files.
     node.file("pages/style.css", "");
     node.file("pages/index.html", "");
     session.shows("live-web-2", "ls /pages; cat /execs", "index.html\nrendered\n");

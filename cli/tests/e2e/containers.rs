@@ -1,4 +1,4 @@
-//! `orca run` and what people do with containers.
+//! Tests for `orca run` and the basic container commands.
 
 use std::io::Write;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! Nodes that hear no manager: what they go on with, and what must not.
+//! Tests for nodes that cannot reach a manager: what keeps running, and what must stop.
 
 use std::time::{Duration, Instant};
 
@@ -6,12 +6,12 @@ use crate::cluster::{node_ls, start, with_busybox};
 use crate::hosts::{Cluster, Host};
 
 const PLANTED: &str = "pl4nted-for-a-reb00t";
-/// Seconds that containers last: longer than any partition.
+/// Container lifetime in seconds, longer than any partition.
 const LIFE: &str = "1000000";
-/// docs/OPERATIONS.md: so soon after its only manager can be reached a node is right again.
+/// Time within which a node must converge once its only manager is reachable again (docs/OPERATIONS.md).
 const BOUND: Duration = Duration::from_secs(10);
 
-/// `web`, with a secret and a file that is filled in with it, and `db`, both on host2.
+/// Deploys `web` and `db` on host2. `web` has a secret and a templated config that uses the secret.
 fn deploy(leader: &Host) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("key"), PLANTED).unwrap();
@@ -38,14 +38,17 @@ fn container(host: &Host, service: &str) -> String {
     host.ok(&["ps", "-q", "--filter", &format!("name=shop_{service}"), "--filter", "status=running"]).trim().to_owned()
 }
 
-/// Whether a container finds a task of a service by name, and is answered by it.
+/// Returns whether a container can resolve a task of `service` by name and ping it.
 fn reaches(host: &Host, container: &str, service: &str) -> bool {
     let script = format!("ping -c 1 -W 1 $(nslookup -type=a tasks.{service} | sed -n 's/^Address: //p' | head -n 1)");
     host.orca(&["exec", container, "sh", "-c", &script]).status.success()
 }
 
-/// A node that is cut off goes on answering with what it was told last, and soon after that it is right again. It lasts
-/// `ORCA_PARTITION_SECONDS` longer than it must (`make partition`); after a minute managers give the node's tasks up.
+/// Checks that a partitioned node keeps serving DNS from its last known state, and converges soon after the partition
+/// heals.
+///
+/// `ORCA_PARTITION_SECONDS` extends the partition (`make partition`). After one minute the managers reschedule the
+/// node's tasks.
 fn a_partition_heals(cluster: &Cluster) {
     let length = Duration::from_secs(std::env::var("ORCA_PARTITION_SECONDS").map_or(0, |text| text.parse().unwrap()));
     let (leader, worker) = (cluster.host(1), cluster.host(2));
@@ -55,7 +58,7 @@ fn a_partition_heals(cluster: &Cluster) {
     };
     let knows = |name: &str| worker.ok(&["exec", "asker", "sh", "-c", "nslookup $0 || true", name]).contains("Name:");
     leader.ok(&["swarm", "update", "--dispatcher-heartbeat", "1m"]);
-    // It is no task, and stays whatever becomes of those.
+    // A standalone container, so it survives whatever happens to the tasks.
     worker.ok(&["run", "-d", "--name", "asker", "--network", "shop_default", "busybox", "sleep", LIFE]);
     create("early");
     cluster.wait_for("packets cross", || reaches(worker, "asker", "early"));
@@ -94,14 +97,14 @@ fn a_node_that_boots_without_managers_runs_its_tasks_again() {
     cluster.wait_for("its tasks run", || ["web", "db"].iter().all(|name| !container(worker, name).is_empty()));
     let web = container(worker, "web");
     assert_eq!(web, before, "it is the same container");
-    // With what managers have given it, and by name.
+    // The task still has its secret and config, and DNS works.
     assert_eq!(worker.ok(&["exec", &web, "cat", "/run/secrets/key"]), PLANTED);
     assert_eq!(worker.ok(&["exec", &web, "cat", "/etc/conf"]), format!("shop_web with {PLANTED}"));
     assert!(worker.ok(&["exec", &web, "nslookup", "db"]).contains("Name:"));
     let on_disk = worker.run_command("grep").args(["-rlaF", PLANTED]).arg(worker.data_dir()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&on_disk.stdout), "", "a secret is on a disk in the clear");
 
-    // A manager that is there again takes them as they are.
+    // When the manager returns, it adopts the running tasks unchanged.
     let pid = |host: &Host| host.ok(&["inspect", "-f", "{{.State.Pid}}", &web]);
     let ran = pid(worker);
     cluster.boot(1);
@@ -112,17 +115,18 @@ fn a_node_that_boots_without_managers_runs_its_tasks_again() {
 
     a_partition_heals(&cluster);
 
-    // Where managers' disks are locked, no other disk tells secrets either.
+    // With autolock enabled, workers delete the key that decrypts their stored secrets.
     let key = worker.data_dir().join("contents.key");
     assert!(key.exists());
     leader.ok(&["swarm", "update", "--autolock"]);
     cluster.wait_for("the key of secrets is gone", || !key.exists());
 }
 
-/// Writes when it runs into a file that is named after its fencing token, in seconds since the machine that all hosts are on was booted.
+/// Script that appends the uptime in seconds to a file named after the task's fencing token. All hosts share one
+/// machine, so uptimes are comparable.
 const TICKS: &str = "while :; do cut -d' ' -f1 /proc/uptime >> /ticks/$$ORCA_FENCING_TOKEN; sleep 0.05; done";
 
-/// What ran when, by fencing token.
+/// Returns the recorded timestamps for each fencing token, sorted by token.
 fn ticks(dir: &std::path::Path) -> Vec<(u64, Vec<f64>)> {
     let read = |entry: std::fs::DirEntry| {
         let token = entry.file_name().to_str()?.parse().ok()?;
@@ -151,10 +155,10 @@ fn a_singleton_on_a_node_that_is_cut_off_ends_before_another_one_begins() {
     let first = cluster.host(1);
     first.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
     assert!(first.fails(&["service", "scale", "shop_one=2"]).contains("one replica at most"));
-    // Its lease is of 2 s, and renewed.
+    // The 2 s lease is renewed, so the task runs for longer than that.
     cluster.wait_for("it runs on", || ticks(dir.path()).first().is_some_and(|(_, at)| at[at.len() - 1] - at[0] > 3.5));
     let cut = (2..=3).find(|number| !cluster.host(*number).ok(&["ps", "-q"]).is_empty()).unwrap();
-    // Nobody is left there who could be told, or who would tell it to end.
+    // Kill the daemon too, so that nothing on the node can receive or issue a stop request.
     cluster.kill_daemon(cut);
     cluster.unplug(cut);
     cluster.wait_for("managers say that they wait", || {

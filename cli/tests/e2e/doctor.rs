@@ -1,10 +1,10 @@
-//! What others change of a node's network, what is broken on the way between containers, and who may reach published ports.
+//! Tests for network drift repair, `orca network doctor`, and firewall rules for published ports.
 
 use crate::support::Node;
 
 const METRICS: &str = "127.0.0.1:9400";
 
-/// How often something of this kind was put right.
+/// Returns the repair counter for `part` from the metrics endpoint.
 fn repairs(node: &Node, part: &str) -> f64 {
     let text = node.get(&format!("http://{METRICS}/metrics")).unwrap();
     let name = format!("orca_network_repairs_total{{part=\"{part}\"}} ");
@@ -24,7 +24,7 @@ fn the_doctor_names_what_is_broken_and_the_node_mends_what_others_change() {
     let found = node.ok(&["net", "doctor"]);
     assert!(found.contains("it listens at 80/tcp") && !found.contains("BROKEN"), "{found}");
 
-    // An administrator's slip is mended, told and counted, once each.
+    // Each accidental change by an administrator is repaired, reported and counted.
     let address = node.ok(&["inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", "web"]);
     node.in_host(&["ip", "route", "delete", address.trim()]);
     node.in_host(&["nft", "flush", "ruleset"]);
@@ -64,7 +64,7 @@ fn published_ports_are_open_to_whom_the_firewall_says() {
     node.ok(&["firewall", "allow", "203.0.113.0/24", "--port", "8080"]);
     node.wait_for("it is closed to others", || !reaches(&node));
     assert!(node.get("http://127.0.0.1:8080/passwd").is_some(), "the node itself");
-    // It holds while no daemon runs, and when the next one has begun.
+    // The rule survives a daemon restart.
     node.kill_daemon();
     node.start_daemon();
     assert!(!reaches(&node));

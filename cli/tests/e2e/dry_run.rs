@@ -1,4 +1,4 @@
-//! `orca compose --dry-run`: says what would be done, and changes nothing.
+//! Tests that `orca compose --dry-run` reports what it would do and changes nothing.
 
 use crate::support::Node;
 
@@ -19,7 +19,7 @@ services:
 volumes: {data: {}}
 ";
 
-/// Everything that the node has: the managers' state by its version, containers, networks, volumes, images.
+/// Returns a snapshot of the node: the cluster state version, containers, networks, volumes and images.
 fn state(node: &Node) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let version = runtime.block_on(async {
@@ -40,7 +40,7 @@ fn state(node: &Node) -> String {
     found
 }
 
-/// Settles and looks: reports of a start may still be on their way to the managers.
+/// Returns a snapshot once it stops changing. Status reports may still be in flight to the managers.
 fn settled(node: &Node) -> String {
     let mut last = state(node);
     node.wait_for("the node is at rest", || {

@@ -1,5 +1,7 @@
-//! Whoever is killed, and before whatever step: what is not wanted any more goes, and what is wanted stays.
-//! `ORCA_FAULTS=n` tries n of the steps, `ORCA_FAULTS=all` each; `ORCA_SEED=n` takes others.
+//! Crash tests that kill the daemon, netd or a shim before each step of a command. Removed resources must be cleaned
+//! up, and all others must survive.
+//!
+//! `ORCA_FAULTS=n` tries `n` steps and `ORCA_FAULTS=all` tries every step. `ORCA_SEED=n` selects different steps.
 
 use std::process::{Command, Stdio};
 
@@ -10,7 +12,7 @@ use crate::support::Node;
 const VERBS: [&str; 4] = ["create", "start", "stop", "rm"];
 
 fn kill(pid: i32) {
-    // It may just have ended by itself.
+    // The process may already have exited.
     let _ = Command::new("kill").args(["-9", &pid.to_string()]).stderr(Stdio::null()).status();
 }
 
@@ -19,7 +21,7 @@ fn shims(node: &Node) -> Vec<i32> {
     found.into_iter().filter(|(_, line)| line.contains("--bundle")).map(|(pid, _)| pid).collect()
 }
 
-/// Everybody who works for the node.
+/// Returns the node's daemon, netd and shim processes.
 fn processes(node: &Node) -> Vec<(Who, i32)> {
     let netd = remains::netd(node).map(|pid| (Who::Netd, pid));
     let shims = shims(node).into_iter().map(|pid| (Who::Shim, pid));
@@ -34,7 +36,7 @@ fn strike(node: &Node, victim: Who) {
     }
 }
 
-/// The steps before which somebody is killed: all, or so many, spread over every verb and victim.
+/// Selects the crash points: all of them, or `ORCA_FAULTS` of them spread across every command and victim.
 fn chosen(made: &[(&'static str, Steps)]) -> Vec<(&'static str, Who, u64)> {
     let wanted = std::env::var("ORCA_FAULTS").unwrap_or_else(|_| "20".into());
     let seed: u64 = std::env::var("ORCA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
@@ -88,7 +90,7 @@ fn check(node: &Node, clean: &Remains, what: &str) {
 const ARGS: [&str; 11] =
     ["--name", "cu", "-p", "8093:80", "-v", "kept:/kept", "-v", "/anonymous", "busybox", "sleep", "1000"];
 
-/// What there is before the verb.
+/// Creates the state that the command needs.
 fn prepare(node: &Node, verb: &str) {
     match verb {
         "create" => {}
@@ -111,7 +113,7 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
     let followed = steps::follow(node.orca_command(&command(verb)), &processes(node), Some((victim, step)));
     match followed.struck {
         Some(call) => println!("{what}: system call {call}"),
-        // This time there were fewer.
+        // This run had fewer steps, so the crash point was not reached.
         None => strike(node, victim),
     }
     if victim == Who::Daemon {
@@ -121,7 +123,7 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
     if node.ok(&["ps", "-aq"]).is_empty() {
         return;
     }
-    // It was not removed, so it can be used: whatever happened to it, it runs again.
+    // A container that was not removed must be able to start again, whatever happened to it.
     if verb != "rm" {
         node.wait_for(&format!("it runs again: {what}"), || {
             node.orca(&["start", "cu"]);
@@ -131,7 +133,7 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
     node.orca(&["rm", "-f", "-v", "cu"]);
 }
 
-/// netd holds names and ports; without it no name is known and a port could be taken by others.
+/// netd serves DNS and holds published ports. Without it, names do not resolve and another process could take a port.
 #[test]
 fn a_killed_netd_is_back_without_anybody_asking() {
     let node = Node::start().with_busybox();

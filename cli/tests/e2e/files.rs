@@ -1,4 +1,4 @@
-//! Files of containers: cp, diff, export, commit.
+//! Tests for the container file commands: `cp`, `diff`, `export` and `commit`.
 
 use std::fs;
 use std::io::Write;
@@ -22,12 +22,12 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
     node.ok(&["create", "--name", "down", "busybox"]);
     for name in ["up", "down"] {
         let at = |path: &str| format!("{name}:{path}");
-        // A directory to a new name, into one that is there, and only what is in it.
+        // Copy a directory to a new name, into an existing directory, and its contents only.
         node.ok(&["cp", "tree", &at("/new")]);
         node.ok(&["cp", "tree", &at("/tmp")]);
         node.ok(&["cp", "tree/.", &at("/root/")]);
         node.ok(&["cp", "single", &at("/tmp/renamed")]);
-        // The directory above must be there; a file is no directory.
+        // The parent directory must exist, and a directory cannot be copied onto a file.
         node.fails(1, &["cp", "single", &at("/none/file")]);
         node.fails(1, &["cp", "single", &at("/none/")]);
         node.fails(1, &["cp", "tree", &at("/etc/passwd")]);
@@ -43,7 +43,7 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
             node.ok(&["cp", &at(path), back.to_str().unwrap()]);
             assert_eq!(text(&back), content, "{path}");
         }
-        // Out: to a new name, into a directory, only what is in it.
+        // Copy out of the container: to a new name, into a directory, and contents only.
         let out = dir.join(format!("out-{name}"));
         node.ok(&["cp", &at("/new"), out.to_str().unwrap()]);
         assert_eq!(text(&out.join("sub/file")), "one\n");
@@ -52,7 +52,7 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
         node.ok(&["cp", &at("/new/sub/."), out.to_str().unwrap()]);
         assert_eq!(text(&out.join("file")), "one\n");
         node.fails(1, &["cp", &at("/new"), dir.join("none/out").to_str().unwrap()]);
-        // Through standard output and input.
+        // Copy through standard output and standard input.
         let archive = node.orca(&["cp", &at("/new"), "-"]).stdout;
         assert!(archive.windows(12).any(|text| text == b"new/sub/file"));
         let mut child = node.orca_command(&["cp", "-", &at("/var")]).stdin(Stdio::piped()).spawn().unwrap();
@@ -60,7 +60,7 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
         assert!(child.wait().unwrap().success());
         node.ok(&["cp", &at("/var/new/sub/file"), dir.join("again").to_str().unwrap()]);
     }
-    // What was copied into the stopped one is there when it runs.
+    // Files copied into the stopped container are present once it runs.
     node.ok(&["start", "down"]);
     assert_eq!(node.ok(&["exec", "up", "cat", "/new/sub/file"]), "one\n");
     node.fails(1, &["cp", "up:/new", "down:/x"]);
@@ -84,7 +84,7 @@ fn cp_keeps_owners_and_links_as_asked() {
     assert_eq!(node.ok(&["exec", "box", "readlink", "/as-link"]), "mine\n");
     node.ok(&["cp", "-L", "link", "box:/as-file"]);
     assert_eq!(node.ok(&["exec", "box", "cat", "/as-file"]), "x");
-    // Out of it: what is in a container makes no program that runs as root here.
+    // By default, copying out of a container does not create a setuid root executable on the host.
     let out = node.files().join("out");
     node.ok(&["cp", "box:/kept", out.to_str().unwrap()]);
     let found = fs::metadata(&out).unwrap();
@@ -92,7 +92,7 @@ fn cp_keeps_owners_and_links_as_asked() {
     node.ok(&["cp", "-a", "box:/kept", out.to_str().unwrap()]);
     let found = fs::metadata(&out).unwrap();
     assert_eq!((found.uid(), found.mode() & 0o7777), (1234, 0o4755));
-    // A link that is followed keeps its name.
+    // A followed symlink keeps its own name.
     node.ok(&["exec", "box", "sh", "-c", "mkdir /d /real && echo y > /real/f && ln -s /real /d/l"]);
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("followed").to_str().unwrap()]);
     assert_eq!(text(&node.files().join("followed/f")), "y\n");
@@ -125,7 +125,7 @@ fn cp_sees_volumes_and_heeds_what_is_read_only() {
         assert!(error.contains("read-only"), "{error}");
         assert!(!shared.with_file_name("no").exists());
     }
-    // A file that is mounted is written in place.
+    // A bind-mounted file is written in place.
     node.file("hosts", "127.0.0.1 mine\n");
     node.ok(&["cp", "hosts", "box:/etc/hosts"]);
     assert_eq!(node.ok(&["exec", "box", "cat", "/etc/hosts"]), "127.0.0.1 mine\n");
@@ -136,7 +136,7 @@ fn cp_sees_volumes_and_heeds_what_is_read_only() {
     assert!(node.fails(1, &["cp", "in", "ro:/x"]).contains("read-only"));
 }
 
-/// CVE-2018-15664 and CVE-2019-14271: a container that exchanges a directory with a link to the host's files all the time.
+/// CVE-2018-15664 and CVE-2019-14271: the container keeps swapping a directory with a symlink to host files.
 #[test]
 fn a_hostile_container_gets_nothing_of_the_host() {
     let node = Node::start().with_busybox();
@@ -249,9 +249,9 @@ fn diff_export_and_commit_tell_the_same_story() {
     assert!(env.contains("A=b") && env.contains("C=d"), "{env}");
     let check = "cat /new/same; stat -c %u:%g:%h /new/file; ls /var /data; tail -n 1 /etc/passwd";
     assert_eq!(node.ok(&["run", "--rm", "made:1", "sh", "-c", check]), "n\n7:8:2\n/data:\n\n/var:\nmore\n");
-    // It runs on, thawed.
+    // The container is unpaused after the commit and keeps running.
     assert_eq!(node.ok(&["exec", "box", "echo", "alive"]), "alive\n");
-    // Stopped, it says the same; without changes there is no layer.
+    // A stopped container gives the same diff. Committing without changes adds no layer.
     node.ok(&["stop", "-t", "0", "box"]);
     assert_eq!(node.ok(&["diff", "box"]), found);
     node.ok(&["export", "-o", tar.to_str().unwrap(), "box"]);

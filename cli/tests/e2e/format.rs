@@ -1,4 +1,4 @@
-//! What listings and `inspect` print: Go templates, filters, Docker's JSON.
+//! Tests for the output of listings and `inspect`: Go templates, filters and Docker-compatible JSON.
 
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ fn listings(node: &Node, web: &str) {
     let usage =
         node.ok(&["system", "df", "-v", "--format", "{{range .Volumes}}{{.Name}} {{.Links}} {{.Scope}}{{end}}"]);
     assert_eq!(usage, "data 1 local\n", "all that other listings know");
-    // A template goes before -q, but for `ps`.
+    // A template takes precedence over `-q`, except in `ps`.
     assert!(
         node.ok(&["images", "-aq", "--digests", "--format", "table {{.ID}}"]).starts_with("IMAGE ID       DIGEST\n")
     );
@@ -155,7 +155,7 @@ fn the_node_and_its_contexts() {
 #[test]
 fn another_machine_is_reached_through_ssh() {
     let node = Node::start();
-    // A stand-in for the ssh client, which runs what it is asked to run on this machine.
+    // A fake ssh client that runs the remote command on this machine.
     let bin = node.files().join("bin");
     std::fs::create_dir_all(&bin).unwrap();
     let script = "#!/bin/sh\nwhile [ \"$1\" != -- ]; do shift; done\necho \"$2\" > \"$(dirname \"$0\")/host\"; shift 2; exec \"$@\"\n";

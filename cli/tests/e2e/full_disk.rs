@@ -1,4 +1,4 @@
-//! A full disk costs what needs it, and nothing else.
+//! Tests that a full disk only fails the operations that need space.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::remains;
 use crate::support::Node;
 
-/// Writes until nothing goes any more.
+/// Writes to `path` until the disk is full.
 fn fill(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 20, 4096, 1] {
@@ -26,7 +26,7 @@ fn a_full_disk_is_named_spares_what_runs_and_is_got_over() {
     let file = node.file("compose.yml", "name: app\nservices: { web: { image: busybox, command: [sleep, '1000'], volumes: ['data:/var/data'] } }\nvolumes: { data: }");
     let tar = node.files().join("busybox.tar").display().to_string();
     let (before, images) = (remains::at_rest(&node), node.ok(&["image", "ls", "-q"]));
-    // What is too large does not take the last of the disk from what runs.
+    // An oversized import or build cannot use the space reserved for running containers.
     let large = node.files().join("large.tar");
     File::create(&large).unwrap().set_len(200 << 20).unwrap();
     let refused = node.fails(1, &["import", large.to_str().unwrap(), "large"]);

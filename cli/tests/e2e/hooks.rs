@@ -1,8 +1,9 @@
-//! `post_start` and `pre_stop`: commands in a container at its start and before its stop signal.
+//! Tests for lifecycle hooks: `pre_start` steps, `post_start` commands, and `pre_stop` commands that run before the
+//! stop signal.
 
 use crate::support::Node;
 
-/// Every command leaves a line in the volume, in the order in which it ran.
+/// Project in which each command appends a line to a file in the volume, to record the execution order.
 const FILE: &str = r#"
 name: hooked
 services:
@@ -137,7 +138,7 @@ volumes: {log: {}}
     node.ok(&["down", "-v", "-f", &file]);
 }
 
-/// Every step leaves a line in the volume; the service's containers do, too.
+/// Project in which each `pre_start` step and each replica appends a line to a file in the volume.
 const STEPS: &str = r#"
 name: stepped
 services:

@@ -1,4 +1,4 @@
-//! Names of images and archives of them: tag, history, save, rmi, prune.
+//! Tests for image tags and archives: `tag`, `history`, `save`, `rmi` and `prune`.
 
 use crate::support::Node;
 

@@ -1,4 +1,4 @@
-//! Images from archives.
+//! Tests for importing images from archives.
 
 use crate::support::{Node, busybox};
 

@@ -1,4 +1,4 @@
-//! Published ports answer on every node, and who answers sees who has asked.
+//! Tests for the routing mesh: published ports are served on every node, and backends see the client's address.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -7,7 +7,8 @@ use crate::hosts::{Cluster, Host};
 use crate::mesh::{netd, plain_packets, replace_netd};
 use crate::support::busybox;
 
-/// Answers on port 80, TCP and UDP of both families, who has asked, and then, on TCP, whatever it is told.
+/// Server script for port 80, TCP and UDP over IPv4 and IPv6. It replies with the client's address, and then echoes TCP
+/// input.
 const SERVER: &str = r#"
 import socket, threading
 def on(kind):
@@ -28,7 +29,8 @@ print('ready', flush=True)
 while True: threading.Thread(target=speak, args=t.accept(), daemon=True).start()
 "#;
 
-/// Asks for `KIND ADDRESS PORT` in turn, each of its arguments, and prints what it hears on a line, or the error's name.
+/// Client script. It connects to each `KIND ADDRESS PORT` argument in turn, and prints the reply or the name of the
+/// error on one line.
 const CLIENT: &str = r#"
 import socket, sys
 for kind, ip, port in (words.split() for words in sys.argv[1:]):
@@ -43,8 +45,8 @@ for kind, ip, port in (words.split() for words in sys.argv[1:]):
     s.close()
 "#;
 
-/// One port of a client's to all addresses at once: each must be heard, and go on to be, while the others are. Says what each
-/// has heard first, and whether what it said then came back whole.
+/// Script that connects from one source port to all given addresses, keeping all connections open. For each connection
+/// it prints the first line received, and whether its data was echoed intact.
 const ONE_PORT: &str = r#"
 import socket, sys, os, threading
 port, socks = None, []
@@ -61,7 +63,8 @@ for s in socks:
     print(heard, bytes(back) == said)
 "#;
 
-/// The same with datagrams, twice over. Their lengths, from 1, tell whose answer has come from an address.
+/// Script that sends datagrams from one source port to all given addresses, in two rounds. The datagram lengths (1, 2,
+/// …) identify which reply belongs to which address.
 const ONE_PORT_UDP: &str = r#"
 import socket, sys
 ips = sys.argv[1:]
@@ -72,8 +75,8 @@ for _ in range(2):
     for ip in ips: print(heard.get((ip, 8080), heard))
 "#;
 
-/// One connection on which something is said and heard all the time. At each line of its input it prints how many answers there were
-/// since the last one and how many milliseconds the longest of them has taken, and ends with its input.
+/// Script that exchanges messages continuously on one connection. For each line on stdin, it prints the number of
+/// replies since the previous line and the highest latency in milliseconds. It exits at EOF.
 const TALK: &str = r#"
 import socket, sys, threading, time
 s = socket.create_connection((sys.argv[1], 8080), 10); s.settimeout(60); f = s.makefile('rb')
@@ -92,7 +95,7 @@ for _ in sys.stdin:
 ended = True
 "#;
 
-/// Such a connection.
+/// A long-lived connection driven by the [`TALK`] script.
 struct Talk(Child, std::io::BufReader<std::process::ChildStdout>);
 
 impl Talk {
@@ -107,7 +110,7 @@ impl Talk {
         Self(child, said)
     }
 
-    /// Answers since the last time, and the milliseconds of the longest.
+    /// Returns the number of replies since the previous call, and their highest latency in milliseconds.
     fn heard(&mut self) -> (u64, u64) {
         std::io::Write::write_all(self.0.stdin.as_mut().unwrap(), b"\n").unwrap();
         let mut line = String::new();
@@ -124,7 +127,7 @@ impl Drop for Talk {
     }
 }
 
-/// A server beside a container.
+/// A [`SERVER`] process running in a container's network namespace.
 struct Server(Child);
 
 impl Server {
@@ -148,14 +151,14 @@ impl Drop for Server {
     }
 }
 
-/// What a program prints, line by line.
+/// Runs a script with the interpreter `command` and returns its output lines.
 fn lines(command: &mut Command, script: &str, args: &[String]) -> Vec<String> {
     let output = command.args(["-c", script]).args(args).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-/// Three hosts with both families, the first their manager.
+/// Starts three dual-stack hosts, with the first as manager.
 fn start() -> Cluster {
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), 3);
     let dir = tempfile::tempdir().unwrap();
@@ -174,7 +177,7 @@ fn deploy(host: &Host, text: &str) {
     host.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
 }
 
-/// The host that runs a service's one task, its number, and the container.
+/// Returns the host that runs the only task of `service`, the host's number, and the container ID.
 fn at<'a>(cluster: &'a Cluster, service: &str) -> (&'a Host, usize, String) {
     let filter = format!("name=shop_{service}");
     let on = |(number, host): (usize, &'a Host)| {
@@ -213,7 +216,7 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
         })
         .collect();
 
-    // From outside: under the client's own address, whichever node it asks.
+    // An external client's address is preserved, whichever node it connects to.
     cluster.outside("10.77.0.200/24", "fd77::200/64");
     let heard = |args: &[String]| lines(&mut cluster.outside_command("python3"), CLIENT, args);
     let whole = |text: &str| text.split(' ').next().unwrap().to_owned();
@@ -226,7 +229,7 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
     });
     assert_eq!(found, expected);
 
-    // One port of the client's to all of them at once.
+    // Connect from one client port to all nodes concurrently.
     let (four, six): (Vec<String>, Vec<String>) = all.iter().cloned().unzip();
     for (nodes, client) in [(&four, "10.77.0.200"), (&six, "fd77::200")] {
         let at_once = |script: &str| lines(&mut cluster.outside_command("python3"), script, nodes);
@@ -234,7 +237,7 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
         assert_eq!(at_once(ONE_PORT_UDP), [1, 2, 3, 1, 2, 3].map(|length| format!("{client} {length}")));
     }
 
-    // What crosses from one node to another is not to be read on the cable, though clients are.
+    // Traffic forwarded between nodes is encrypted, although the client's own traffic is not.
     for (entry, is_plain) in [(number % 3, false), (number - 1, true)] {
         let plain = plain_packets(home, || {
             let heard = lines(&mut cluster.outside_command("python3"), ONE_PORT, &four[entry..=entry]);
@@ -243,33 +246,35 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
         assert_eq!(plain > 0, is_plain, "{plain} packets");
     }
 
-    // From the nodes: each to itself, to the others, and at its loopback.
+    // From each node, connect to itself, to the other nodes, and to loopback.
     for (index, host) in cluster.hosts.iter().enumerate() {
         let is_home = index + 1 == number;
-        // Whom another node would lead home is known to it by the one address that nodes know each other by.
+        // The task's node skips IPv6 requests to other nodes. Those would be routed back to it, and its peers know it
+        // only by its advertised address.
         let may_ask = |text: &&String| !is_home || !text.contains(':') || text.contains(&all[index].1);
         let mut args: Vec<String> = every.iter().filter(may_ask).cloned().collect();
         let asked = args.len();
         args.extend([asks("tcp", "127.0.0.1", 8080), asks("udp", "127.0.0.1", 8080), asks("tcp", "::1", 8080)]);
         let heard = lines(&mut host.run_command("python3"), CLIENT, &args);
         assert!(heard.iter().all(|text| !text.ends_with("Error")), "{index}: {heard:?}");
-        // Its own address reaches a container at another node, whoever is asked.
+        // A container on another node sees the requesting node's address, whichever node was contacted.
         let own = |text: &String| is_home || [&all[index].0, &all[index].1].contains(&&whole(text));
         assert!(heard.iter().take(asked).all(own), "{index}: {heard:?}");
-        // From a container beside.
+        // Connect from a standalone container on the node.
         let script = format!("for a in {}; do nc -w 3 $a 8080 < /dev/null; done", four.join(" "));
         let from_container = host.ok(&["run", "--rm", "busybox", "sh", "-c", &script]);
         assert_eq!(from_container.lines().count(), 3, "{index}: {from_container:?}");
     }
 
-    // What is published on the task's node alone, is.
+    // A port with `mode: host` is published only on the task's node.
     for (index, address) in four.iter().enumerate() {
         let heard = heard(&[asks("tcp", address, 8081)]);
         let expected = if index + 1 == number { "10.77.0.200" } else { "ConnectionRefusedError" };
         assert_eq!(heard, [expected], "{address}");
     }
 
-    // A port that hides its clients shows the node that they ask, or at home the network's own address.
+    // With `x-orca-source: snat`, the backend sees the entry node's address. On the task's own node it sees the
+    // network's address.
     for (index, address) in four.iter().enumerate() {
         let who = heard(&[asks("tcp", address, 8082)]).remove(0);
         let is_node =
@@ -279,7 +284,8 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
     connections_outlive_netd(&cluster, cluster.host(number % 3 + 1), home);
 }
 
-/// One that a client has begun at one node with a container at another one.
+/// Checks that a connection forwarded from `entry` to a container on another node survives when netd is replaced or
+/// killed.
 fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
     let ask = [asks("tcp", &entry.address(), 8080)];
     let answers = || lines(&mut cluster.outside_command("python3"), CLIENT, &ask) == ["10.77.0.200"];
@@ -295,16 +301,16 @@ fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
     };
     more(&mut talk);
     let mut successors = Vec::new();
-    // It is replaced, on either node: a successor has its sockets, its devices and its key.
+    // Replace netd on each node. The successor inherits its sockets, interfaces and key.
     for host in [entry, home] {
         let successor = replace_netd(cluster, host);
         let longest = more(&mut talk).max(more(&mut talk));
         eprintln!("handed over on {}: the longest answer took {longest} ms", host.name());
-        // Sessions begin anew at once: nobody waits until the other side gives one up, which takes ten seconds.
+        // WireGuard sessions are re-established immediately, without waiting for the peer's ten-second timeout.
         assert!(longest < 5_000, "{longest} ms");
         successors.push(successor);
     }
-    // It is killed, on either node: its successor has the same key, and begins sessions by itself.
+    // Kill netd on each node. The successor has the same key and initiates new sessions.
     for host in [entry, home] {
         let pid = netd(host);
         host.run(&["kill", "-9", &pid]);

@@ -1,4 +1,5 @@
-//! What `inspect` and `info` tell of what was asked for, and whatever `inspect` finds by a name.
+//! Tests that `inspect` and `info` show the requested configuration, and that `inspect` finds every kind of object by
+//! name.
 
 use crate::support::Node;
 

@@ -1,4 +1,4 @@
-//! Networks with IPv6: addresses, names, published ports, files and what inspect says.
+//! Tests for IPv6 networks: addresses, DNS, published ports, `/etc/hosts` and `inspect` output.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ fn exec(node: &Node, container: &str, script: &str) -> String {
     node.ok(&["exec", container, "sh", "-c", script])
 }
 
-/// A host that has IPv6, with an address of its own for published ports.
+/// Starts a node whose host has IPv6, with a global address for published ports.
 fn start() -> Node {
     let node = Node::start().with_busybox();
     node.in_host(&["ip", "link", "add", "uplink0", "type", "veth", "peer", "name", "uplink1"]);
@@ -75,7 +75,7 @@ fn a_network_of_both_families() {
     node.start_daemon();
     check(&node);
 
-    // Networks do not meet, whatever the family; the default one has IPv4 alone.
+    // Networks are isolated from each other over IPv6 too. The default network is IPv4-only.
     node.ok(&["network", "create", "--ipv6", "stranger"]);
     run(&node, &["--name", "far", "--network", "stranger"]);
     node.ok(&["run", "-d", "--name", "plain", "-p", "8083:80", PAGES[0], "httpd", "-f", "-h", "/etc"]);
@@ -83,7 +83,7 @@ fn a_network_of_both_families() {
     assert_eq!(exec(&node, "plain", "ip -6 addr show dev eth0"), "");
     node.wait_for("IPv6 leads to a container without", || node.get("http://[::1]:8083/passwd").is_some());
 
-    // Joining and leaving while it runs.
+    // Connect and disconnect a running container.
     node.ok(&["network", "connect", "--ip6", "fd00:77::42", "dual", "far"]);
     assert!(exec(&node, "far", "ping -6 -c 1 -w 5 fd00:77::99").contains("1 packets received"));
     assert!(exec(&node, "web", "ping -6 -c 1 -w 5 far").contains("1 packets received"));
@@ -144,13 +144,13 @@ fn a_network_of_ipv6_alone_and_what_is_refused() {
     if !std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP") {
         assert!(fails(&["-p", "5060:5060/sctp"]).contains("no SCTP"));
     }
-    // A host without IPv6.
+    // A host with IPv6 disabled.
     node.in_host(&["sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/lo/disable_ipv6"]);
     assert!(node.fails(1, &["network", "create", "--ipv6", "bad"]).contains("this host has IPv6 off"));
     node.in_host(&["sh", "-c", "echo 0 > /proc/sys/net/ipv6/conf/lo/disable_ipv6"]);
 }
 
-/// Two services on a project's network, as the Compose Specification has its keys.
+/// Project with two services on networks that use the Compose Specification's IPv6 and IPAM keys.
 const PROJECT: &str = r#"
 name: sixes
 services:
@@ -191,7 +191,7 @@ fn a_projects_networks() {
     assert_eq!(network["EnableIPv6"], true);
 
     assert_eq!(exec(&node, "sixes-tool-1", "cat /sys/class/net/eth0/mtu"), "1400\n");
-    // The service has an address of its own, as in IPv4, behind which its containers are.
+    // As with IPv4, the service has a VIP that is distinct from its containers' addresses.
     let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa tasks.web");
     assert!(answers.contains("fd00:79::9"), "{answers}");
     let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa web");

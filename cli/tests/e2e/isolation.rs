@@ -1,10 +1,11 @@
-//! Namespaces, confinement, limits and devices, as the process in the container and the kernel see them.
+//! Tests for namespaces, security options, resource limits and devices, as seen by the container's process and by the
+//! kernel.
 
 use std::path::{Path, PathBuf};
 
 use crate::support::Node;
 
-/// The container's directory of a v1 controller, or of v2.
+/// Returns the container's cgroup directory, under `controller` on cgroup v1 or in the unified hierarchy on v2.
 fn cgroup(controller: &str, id: &str) -> PathBuf {
     let unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let root = Path::new("/sys/fs/cgroup").join(if unified { "" } else { controller });
@@ -16,7 +17,7 @@ fn is_unified() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
-/// A disk of this machine.
+/// Returns the path of a block device on this machine.
 fn disk() -> String {
     let names = std::fs::read_dir("/sys/block").unwrap().flatten().map(|entry| entry.file_name());
     let paths = names.map(|name| format!("/dev/{}", name.to_string_lossy()));
@@ -134,7 +135,7 @@ fn limits_reach_the_kernel() {
         ] {
             assert_eq!(read(controller, file), value, "{file}");
         }
-        // Newer kernels forget it, which is said then, and only then.
+        // Newer kernels ignore the soft limit. A warning is printed in exactly that case.
         let is_reserved = read("memory", "memory.soft_limit_in_bytes") == (32 << 20).to_string();
         assert_ne!(is_reserved, said.contains("this kernel has no soft limits"), "{said}");
         assert!(read("memory", "memory.oom_control").contains("oom_kill_disable 1"));
@@ -196,7 +197,7 @@ fn devices_are_those_granted() {
     let disk = format!("{}:/dev/one:r", disk());
     let script = "head -c 1 /dev/one > /dev/null && echo readable; echo x > /dev/one || echo read-only";
     assert_eq!(run(&["--device", &disk, "busybox", "sh", "-c", script]), "readable\nread-only\n");
-    // Character device 1:11 is the kernel's log, which a container may make but not open.
+    // Character device 1:11 is `/dev/kmsg`. A container may create the node but not open it.
     let open_it = "mknod /tmp/kmsg c 1 11 && (true < /tmp/kmsg) 2>/dev/null && echo opened || echo denied";
     assert_eq!(run(&["--cap-add=SYSLOG", "busybox", "sh", "-c", open_it]), "denied\n");
     let rule = ["--cap-add=SYSLOG", "--device-cgroup-rule", "c 1:11 r", "busybox", "sh", "-c", open_it];
@@ -272,7 +273,8 @@ fn a_container_sees_its_own_limits_and_can_change_none() {
     node.ok(&["run", "--rm", "-v", "/sys/fs/cgroup:/sys/fs/cgroup:ro", "busybox", "true"]);
 }
 
-/// mimalloc would take memory in every shim, and can be built to forbid huge pages to all that descends from its process (ADR 43).
+/// mimalloc would use extra memory in every shim, and it can be built to disable huge pages for all descendant
+/// processes (ADR 43).
 #[test]
 fn the_daemons_allocator_is_its_own_affair() {
     let mut node = Node::prepare(&[]);

@@ -1,5 +1,7 @@
-//! Other kernels than the one that the tests run on: User-Mode Linux, and Debian's in a virtual machine. Each runs a script as its
-//! first process, with the host's file system to read, and prints what it sees in sections.
+//! Helpers for running tests on other kernels: User-Mode Linux, and Debian's kernel in a virtual machine.
+//!
+//! Each guest runs a script as PID 1 with the host's file system mounted read-only. The script prints its results in
+//! sections.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -11,14 +13,14 @@ use tempfile::TempDir;
 use crate::hosts::Cluster;
 use crate::support::busybox;
 
-/// Everything, but for one file.
+/// AppArmor profile that allows everything except reading `/etc/passwd`.
 const PROFILE: &str = "profile orca-test flags=(attach_disconnected,mediate_deleted) {
   file, capability, network, signal,
   deny /etc/passwd r,
 }
 ";
 
-/// What one of them printed, by section.
+/// The output of a guest script, by section name.
 pub struct Seen(BTreeMap<String, String>);
 
 impl Seen {
@@ -29,17 +31,17 @@ impl Seen {
         Self(sections.map(|(name, text)| (name.to_owned(), text.to_owned())).collect())
     }
 
-    /// The text of a section.
+    /// Returns the text of a section.
     pub fn section(&self, name: &str) -> &str {
         self.0.get(name).unwrap_or_else(|| panic!("no section {name}: {self}"))
     }
 
-    /// Its lines.
+    /// Returns the lines of a section.
     pub fn lines(&self, name: &str) -> Vec<&str> {
         self.section(name).lines().collect()
     }
 
-    /// Fails unless the section has each of these texts.
+    /// Asserts that the section contains each of `texts`.
     pub fn holds(&self, name: &str, texts: &[&str]) {
         for text in texts {
             assert!(self.section(name).contains(text), "{name} lacks {text:?}: {self}");
@@ -53,13 +55,14 @@ impl std::fmt::Display for Seen {
     }
 }
 
-/// A directory with what scripts need: the binary, an image, an AppArmor profile, a place to mount at, and the scripts.
+/// Creates a directory with the scripts and everything they need: the binary, an image, an AppArmor profile and a mount
+/// point.
 pub fn files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     let prefix = format!("orca-t{}-{name}-", std::process::id());
     let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
     busybox(dir.path());
     std::fs::create_dir(dir.path().join("vm")).unwrap();
-    // Sections of debugging would not fit into the kernel's memory beside containers.
+    // Strip the binary, because its debug sections would not fit in the guest's memory alongside containers.
     let strip = Command::new("strip").arg("-o").arg(dir.path().join("orca")).arg(env!("CARGO_BIN_EXE_orca")).status();
     assert!(strip.unwrap().success());
     for (name, text) in scripts {
@@ -71,7 +74,7 @@ pub fn files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-/// Runs `init.sh` of the directory in a User-Mode Linux, whose device `vec0` is on the switch of this cluster.
+/// Runs `init.sh` from `dir` in User-Mode Linux. The guest's `vec0` interface is connected to the cluster's switch.
 pub fn user_mode(dir: &Path, cluster: &Cluster) -> Seen {
     std::fs::write(dir.join("disk"), b"DISK".repeat(1 << 18)).unwrap();
     for words in ["tuntap add uml mode tap vnet_hdr", "link set uml master switch up"] {
@@ -91,13 +94,13 @@ pub fn user_mode(dir: &Path, cluster: &Cluster) -> Seen {
     Seen::of(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))
 }
 
-/// Runs `init.sh` of the directory in a virtual machine with Debian's kernel and these arguments of it.
+/// Runs `init.sh` from `dir` in a virtual machine with Debian's kernel and the given kernel arguments.
 pub fn debian(dir: &Path, arguments: &str) -> Seen {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/kernel");
     assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "Debian's kernel can't be had");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
-    // A machine that is virtual itself may have the device but not the means.
+    // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap();
     let has_means = cpu.contains(" vmx") || cpu.contains(" svm");
     if has_means && std::fs::File::options().write(true).read(true).open("/dev/kvm").is_ok() {
@@ -111,7 +114,7 @@ pub fn debian(dir: &Path, arguments: &str) -> Seen {
     Seen::of(&text, &errors)
 }
 
-/// What the machine and what the emulator and the kernel said.
+/// Runs QEMU. Returns the guest's output, and the diagnostics of QEMU and the kernel.
 fn emulate(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (String, String) {
     let console = dir.join("console");
     let init = dir.join("init.sh");

@@ -1,4 +1,4 @@
-//! The daemon may be killed at any moment.
+//! Tests that the daemon can be killed at any time without affecting containers.
 
 use std::time::{Duration, Instant};
 

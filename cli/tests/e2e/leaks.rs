@@ -1,4 +1,4 @@
-//! Nothing stays of containers that are gone, and of a node that was reset. `ORCA_LEAKS=200` counts with more containers.
+//! Tests that removed containers and a node reset leave nothing behind. `ORCA_LEAKS=200` uses more containers.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,8 @@ fn number(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// Bytes of all files below, but for databases, which grow in steps and keep what they have.
+/// Returns the total size in bytes of all files under `dir`. Not meant for databases, which grow in steps and never
+/// shrink.
 fn bytes(dir: &Path) -> u64 {
     let mut total = 0;
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -35,7 +36,7 @@ fn containers_leave_nothing_behind() {
         }
     };
     let names = |count: usize| (0..count).map(|number| format!("c{number}")).collect::<Vec<_>>();
-    // What the first containers make for all: netd, the table, the secrets' file system.
+    // Warm up: the first containers create shared resources (netd, the nftables table and the secrets file system).
     round(&names(2));
     let (daemon, netd) = (node.daemon_pid(), remains::netd(&node).unwrap());
     let disk = || ["containers", "volumes", "image"].map(|dir| bytes(&node.data_dir().join(dir)));
@@ -55,7 +56,7 @@ fn containers_leave_nothing_behind() {
     });
 }
 
-/// Otherwise each container would cost more than the one before.
+/// Otherwise each container would be more expensive to start than the previous one.
 #[test]
 fn a_shim_does_not_see_the_namespaces_of_other_containers() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
@@ -77,7 +78,7 @@ fn sees_its_own_alone(node: &Node, name: &str) {
     assert!(namespaces[0].contains(inspected[0]["Id"].as_str().unwrap()), "{bound:#?}");
 }
 
-/// What the whole machine shows of this host.
+/// Returns the node's nftables rules, interfaces, addresses, routes, routing rules and mounts.
 fn listings(node: &Node) -> Vec<String> {
     let commands: [&[&str]; 5] = [
         &["nft", "list", "ruleset"],
@@ -118,11 +119,12 @@ fn a_reset_of_a_node_with_users_of_its_own_leaves_the_host_as_it_was() {
     node.file("etc/group", "root:x:0:\n");
     let databases = node.files().join("etc").display().to_string();
     node.add_args(&["--userns-remap", "default", "--user-databases", &databases]);
-    // To other users a mounted image is of no use.
+    // Image mounts are not usable with user namespace remapping.
     everything_and_a_reset(node, "");
 }
 
-/// Has the node make one of each thing that it can put into the kernel, and takes all of it away again.
+/// Creates one of every kind of kernel object that a node manages, then resets the node and checks that all are
+/// removed.
 fn everything_and_a_reset(mut node: Node, image: &str) {
     node.in_host(&["ip", "link", "add", "lan0", "type", "veth", "peer", "name", "lan1"]);
     node.in_host(&["ip", "link", "set", "lan0", "up"]);

@@ -1,4 +1,4 @@
-//! Networks on a device of the host's, and on a bridge device; links to other containers.
+//! Tests for macvlan, ipvlan and bridge device networks, endpoint options, and `--link`.
 
 use crate::support::Node;
 
@@ -6,7 +6,7 @@ fn exec(node: &Node, container: &str, script: &str) -> String {
     node.ok(&["exec", container, "sh", "-c", script])
 }
 
-/// A host with a device towards a network of its own.
+/// Starts a node whose host has a veth pair that simulates a physical LAN.
 fn start() -> Node {
     let node = Node::start().with_busybox();
     node.in_host(&["ip", "link", "add", "lan0", "type", "veth", "peer", "name", "far0"]);
@@ -37,7 +37,7 @@ fn a_macvlan_network() {
     node.kill_daemon();
     node.start_daemon();
     check(&node);
-    // Joined and left while it runs.
+    // Connect and disconnect a running container.
     node.ok(&["network", "connect", "second", "tool"]);
     assert!(exec(&node, "tool", "ip addr show dev eth1").contains("198.51.100.2/24"));
     let error = node.fails(1, &["network", "rm", "second"]);
@@ -46,7 +46,7 @@ fn a_macvlan_network() {
     assert!(!exec(&node, "tool", "ip link").contains("eth1"));
     node.ok(&["network", "rm", "second"]);
 
-    // The device of a VLAN comes and goes with its network, where the kernel has VLANs.
+    // If the kernel supports VLANs, the VLAN interface is created and deleted with its network.
     let tagged = node.orca(&["network", "create", "-d", "macvlan", "-o", "parent=lan0.50", "tagged"]);
     if tagged.status.success() {
         assert!(node.in_host(&["ip", "-d", "link"]).contains("id 50"));
@@ -57,7 +57,7 @@ fn a_macvlan_network() {
         assert!(error.contains("VLAN 50"), "{error}");
     }
 
-    // ipvlan, where the kernel has it: containers have the link address of the parent.
+    // If the kernel supports ipvlan, containers share the MAC address of the parent interface.
     let made = node.orca(&["network", "create", "-d", "ipvlan", "-o", "parent=far0", "-o", "ipvlan_mode=l3", "thin"]);
     if made.status.success() {
         node.ok(&["run", "--rm", "--network", "thin", "busybox", "ip", "addr"]);
@@ -149,7 +149,7 @@ fn a_projects_bridge_device_and_macvlan() {
     node.ok(&["up", "-d", "-f", file]);
     assert!(node.in_host(&["ip", "link", "show", "dev", "br-linked"]).contains("altname br-linked"));
     assert!(exec(&node, "linked-shout-1", "ping -c 1 -w 5 hear").contains("1 packets received"));
-    // Who shares a link is found by its link address.
+    // Containers on the same bridge find each other by ARP.
     assert!(
         exec(
             &node,
@@ -192,7 +192,7 @@ fn a_device_has_what_it_is_told_to() {
         shown.contains("net.ipv4.conf.IFNAME.proxy_arp=1") && shown.contains("\"LinkLocalIPs\":[\"169.254.7.8\""),
         "{shown}"
     );
-    // They are its own after another run and another daemon, too.
+    // The settings survive a daemon restart and a container restart.
     node.kill_daemon();
     node.start_daemon();
     node.ok(&["restart", "-t", "0", "told"]);

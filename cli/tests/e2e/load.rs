@@ -1,4 +1,4 @@
-//! Asks a service again and again, whatever it answers, and counts every request that is lost.
+//! HTTP load generator that counts every request that gets no response.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,50 +11,51 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// Between two requests on connections of their own, however long the ones before take.
+/// Interval between requests on new connections, regardless of how long earlier requests take.
 const PACE: Duration = Duration::from_millis(15);
-/// Clients that keep their connection.
+/// Number of clients that reuse their connection.
 const KEEPERS: usize = 6;
-/// Time for a connection, and for an answer.
+/// Timeout for connecting, and for each response.
 const PATIENCE: Duration = Duration::from_secs(20);
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
 
-/// A connection, and since when it stands.
+/// A connection and the time when it was established.
 type Connection = (TcpStream, Instant);
 
-/// A request without an answer.
+/// A request that got no response.
 #[derive(Debug)]
 pub struct Lost {
-    /// When its connection stood.
+    /// Time when the connection was established, or `None` if connecting failed.
     pub connected: Option<Instant>,
-    /// What happened.
+    /// The target, timing and error, for assertion messages.
     #[expect(dead_code, reason = "Debug shows it")]
     pub reason: String,
 }
 
-/// What became of requests.
+/// The results of a load run.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// They were answered.
+    /// Number of requests that got a response.
     pub answered: u32,
-    /// So many of them on another connection, as the one that was kept had been closed meanwhile (RFC 9112, section 9.3.1).
+    /// Number of successful requests that were retried because the keep-alive connection had been closed (RFC 9112,
+    /// section 9.3.1).
     pub again: u32,
-    /// The longest that one has taken.
+    /// Highest latency of a successful request.
     pub longest: Duration,
-    /// The longest that one was waited for on a connection that stood, whatever came of it.
+    /// Longest wait for a response on an established connection, whether or not the response arrived.
     pub silence: Duration,
-    /// They were not answered.
+    /// Requests that got no response.
     pub lost: Vec<Lost>,
 }
 
-/// Clients at work.
+/// A running set of HTTP clients.
 pub struct Load {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<Tally>,
 }
 
 impl Load {
-    /// Starts clients in this network namespace that ask these addresses in turn.
+    /// Starts clients in the network namespace `network` that send requests to `targets` in turn.
     pub fn start(network: PathBuf, targets: Vec<SocketAddr>) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let stop = ends.clone();
@@ -71,7 +72,7 @@ impl Load {
         Self { ends, thread }
     }
 
-    /// Asks nothing more, waits for all answers, and tells what became of the requests.
+    /// Stops sending requests, waits for outstanding responses, and returns the results.
     pub fn end(self) -> Tally {
         self.ends.store(true, Ordering::Relaxed);
         let tally = self.thread.join().unwrap();
@@ -101,7 +102,7 @@ async fn clients(targets: &[SocketAddr], ends: &Arc<AtomicBool>, tally: &Arc<Mut
     while all.join_next().await.is_some() {}
 }
 
-/// One request after the other on one connection, and on the next one when that is closed.
+/// Sends requests one after another on one connection, and reconnects when it is closed.
 async fn keep(target: SocketAddr, ends: Arc<AtomicBool>, tally: Arc<Mutex<Tally>>) {
     let mut kept = None;
     while !ends.load(Ordering::Relaxed) {
@@ -130,7 +131,7 @@ fn note(tally: &Mutex<Tally>, begin: Instant, answer: Result<bool, (Lost, bool)>
     }
 }
 
-/// Asks on the connection, or on a new one; with the failure, whether a part of an answer had come.
+/// Sends a request on the given connection, or on a new one. The error includes whether part of a response had arrived.
 async fn ask(tally: &Mutex<Tally>, kept: Option<Connection>, target: SocketAddr) -> Result<Connection, (Lost, bool)> {
     let begin = Instant::now();
     let lost = |connected, failed: String| {

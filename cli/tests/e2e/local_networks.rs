@@ -1,4 +1,4 @@
-//! Networks that the node keeps: made, joined, left and removed with `orca network`.
+//! Tests for local-scope networks: `orca network create`, `connect`, `disconnect` and `rm`.
 
 use serde_json::Value;
 
@@ -127,7 +127,7 @@ fn containers_join_and_leave_while_they_run() {
     node.start_daemon();
     together(&node);
 
-    // The way out moves at once to where it is preferred, and back when that goes.
+    // The default route moves immediately to the network with the highest gateway priority, and back on disconnect.
     let leads_by = |node: &Node, device: &str| {
         let routes = exec(node, "one-a", "ip route");
         assert!(routes.contains(&format!("default via 169.254.1.1 dev {device}")), "{routes}");
@@ -141,7 +141,7 @@ fn containers_join_and_leave_while_they_run() {
     leads_by(&node, "eth0");
     together(&node);
 
-    // The first network goes: the second keeps its device and becomes the way out.
+    // After the first network is disconnected, the second keeps its interface name and provides the default route.
     node.ok(&["network", "disconnect", "one", "one-a"]);
     together_after_leaving(&node);
     node.ok(&["restart", "-t", "0", "one-a"]);
@@ -154,7 +154,7 @@ fn containers_join_and_leave_while_they_run() {
     node.ok(&["network", "disconnect", "two", "lonely"]);
     assert_eq!(exec(&node, "lonely", "ls /sys/class/net"), "lo\n");
 
-    // A container that does not run joins for its next run.
+    // Connecting a stopped container takes effect at its next start.
     node.ok(&["create", "--name", "later", "--network", "inside", "busybox", "sleep", "1000"]);
     node.ok(&["network", "connect", "--ip", "10.64.4.77", "two", "later"]);
     node.ok(&["start", "later"]);
@@ -211,7 +211,7 @@ fn a_container_shares_the_network_of_another() {
         let (a, b) = (namespace(node, a), namespace(node, b));
         !a.is_empty() && a == b
     };
-    // Who restarts has another namespace; who shares it comes along.
+    // A restarted container gets a new network namespace, and containers that share it follow.
     let before = namespace(&node, "pair-web-1");
     node.ok(&["compose", "-f", file, "restart", "web"]);
     assert_ne!(namespace(&node, "pair-web-1"), before);
@@ -281,7 +281,7 @@ fn a_project_keeps_apart_from_what_the_host_has() {
     let refused = up("networks: { default: { ipam: { config: [{ subnet: 10.128.8.0/24 }] } } }\n");
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && error.contains("10.128.0.0/20") && error.contains("device lan"), "{error}");
-    // What the host gets later is told of, and the project goes on.
+    // If the host later gets an overlapping address, a warning is printed and the project keeps running.
     node.in_host(&["ip", "address", "add", "10.128.32.200/28", "dev", "lan"]);
     node.wait_for("it is told", || {
         let run = node.orca(&["run", "--rm", "busybox", "true"]);

@@ -1,4 +1,4 @@
-//! What containers write, and where it goes.
+//! Tests for container logs and log drivers.
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixDatagram, UnixListener};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::Node;
 
-/// Prints numbered lines, some thousand a burst.
+/// Returns a script that prints numbered lines in bursts of 2,000.
 fn writer(lines: u32) -> String {
     format!(
         r#"awk 'BEGIN {{ for (i = 1; i <= {lines}; i++) {{ print "line " i; if (i % 2000 == 0) {{ fflush(); system("sleep 0.02") }} }} }}'"#
@@ -168,7 +168,8 @@ fn the_journal_and_syslog_get_every_line_and_logs_still_reads() {
     assert!(lines[0].starts_with("<134>1 20") && lines[2].ends_with(" - line 3"), "{text}");
     assert_eq!(node.ok(&["logs", "sys"]), "line 1\nline 2\nline 3\n");
 
-    // Nobody listens: the container goes on all the same, and says how much was lost.
+    // With no listener on the journal socket, a non-blocking container keeps running and the driver reports the dropped
+    // lines.
     drop(journal);
     std::fs::remove_file(&journal_path).unwrap();
     node.ok(&[
@@ -187,7 +188,7 @@ fn the_journal_and_syslog_get_every_line_and_logs_still_reads() {
     assert_eq!(numbers(&node.ok(&["logs", "alone"])).len(), 40_000);
 }
 
-/// A container that harms itself harms nobody else.
+/// A misbehaving container must not affect other containers.
 #[test]
 fn floods_and_deaf_containers_leave_others_alone() {
     let node = Node::start().with_busybox();
@@ -243,7 +244,8 @@ services:
     assert!(first.starts_with("web-1  | 20") && first.ends_with("Z one"), "{first}");
     assert!(compose(&["logs", "--index", "1", "--since", time]).starts_with("web-1  | one\n"));
     assert_eq!(compose(&["logs", "--until", "1h"]), "");
-    // Containers that come later are followed too, over their restarts, until none is left; no line comes twice.
+    // `logs -f` picks up new containers, follows them across restarts, and exits when none is left. No line is
+    // repeated.
     let told = tempfile::NamedTempFile::new().unwrap();
     let mut follower = node.orca_command(&["compose", "-f", file.to_str().unwrap(), "logs", "-f", "--tail", "1"]);
     let mut follower = follower.stdout(told.reopen().unwrap()).spawn().unwrap();

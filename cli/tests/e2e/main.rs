@@ -1,5 +1,5 @@
-//! The binary as a user has it: real daemons on network namespaces of their own, real containers, real Debian software.
-//! Needs root; a missing privilege fails.
+//! End-to-end tests of the `orca` binary, with real daemons in separate network namespaces, real containers and real
+//! Debian software. They require root, and fail rather than skip if a privilege is missing.
 #![allow(clippy::unwrap_used)]
 
 mod attach;

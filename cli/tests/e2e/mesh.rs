@@ -1,4 +1,4 @@
-//! Containers of one network on several nodes.
+//! Tests for overlay networks that span several nodes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -11,7 +11,7 @@ use crate::hosts::{Cluster, Host};
 use crate::metrics;
 use crate::support::busybox;
 
-/// A cluster of so many hosts, the first its manager, with the image of the tests everywhere.
+/// Starts a cluster of `hosts` hosts with the first as manager, and imports busybox on all of them.
 fn start(hosts: usize) -> Cluster {
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);
     let dir = tempfile::tempdir().unwrap();
@@ -23,21 +23,22 @@ fn start(hosts: usize) -> Cluster {
     cluster
 }
 
-/// Who answers at port 80 says its own name and who asked, or something large.
+/// Script for an HTTP server on port 80. `/cgi-bin/me` returns its hostname and the client's address, and `/big`
+/// returns 3 MB.
 const ANSWER: &str = "mkdir /www /www/cgi-bin; head -c 3000000 /dev/zero | tr '\\0' 'x' > /www/big; \
                       printf '#!/bin/sh\\necho; echo $$(hostname) $$REMOTE_ADDR\\n' > /www/cgi-bin/me; \
                       chmod +x /www/cgi-bin/me; exec httpd -f -h /www -p 80";
 
-/// The command that asks an address for a path, and prints the last line of the answer.
+/// Returns a shell command that requests `path` from `address` and prints the last line of the response.
 fn ask(address: &str, path: &str) -> String {
     format!("printf 'GET {path} HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {address} 80 | tail -n 1 | tr -d '\\n'")
 }
 
-/// As it stands in files for Docker Swarm.
+/// A network definition as written for Docker Swarm.
 const FRONT: &str = "front: {driver: overlay, enable_ipv6: true, driver_opts: {encrypted: ''}}";
 
-/// `web` and `ask` on one network with a task a node, and `alone` on another network. One after the other, so that they are
-/// spread evenly.
+/// Deploys `web` and `ask` on one network and `alone` on another, each with one task per node. The services are added
+/// one at a time so that they spread evenly.
 fn deploy(cluster: &Cluster, replicas: usize) {
     let host = cluster.host(1);
     let service = |name: &str, network: &str, command: &str| {
@@ -51,7 +52,7 @@ fn deploy(cluster: &Cluster, replicas: usize) {
         service("ask", "front", "exec sleep 600"),
         service("alone", "back", "exec sleep 600"),
     ];
-    // In one place: a service's labels say where its file is.
+    // Reuse one path, because a service's labels record the location of its file.
     let file = tempfile::NamedTempFile::new().unwrap();
     for count in 1..=services.len() {
         let text = format!("services:\n{}networks:\n  {FRONT}\n  back: {{}}\n", services[..count].concat());
@@ -62,20 +63,20 @@ fn deploy(cluster: &Cluster, replicas: usize) {
     }
 }
 
-/// The id of a container of a service that a host runs.
+/// Returns the ID of a container of `service` on `host`.
 fn container_on(host: &Host, service: &str) -> Option<String> {
     let found = host.ok(&["ps", "-q", "--filter", &format!("name=shop_{service}")]);
     found.lines().next().map(str::to_owned)
 }
 
-/// A host that runs the service, other than this one, and the id of its container.
+/// Returns a host other than `than` that runs `service`, and the ID of its container.
 fn elsewhere<'a>(cluster: &'a Cluster, service: &str, than: Option<&Host>) -> (&'a Host, String) {
     let others = cluster.hosts.iter().filter(|host| than.is_none_or(|than| than.name() != host.name()));
     let mut found = others.filter_map(|host| Some((host, container_on(host, service)?)));
     found.next().unwrap_or_else(|| panic!("no {service} elsewhere"))
 }
 
-/// What a command in a container prints; nothing if it fails.
+/// Runs a script in a container and returns its trimmed stdout, ignoring failure.
 fn within(host: &Host, container: &str, script: &str) -> String {
     let output = host.orca(&["exec", container, "sh", "-c", script]);
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -86,7 +87,8 @@ fn address(host: &Host, container: &str) -> String {
     host.ok(&["inspect", "-f", format, container]).split_whitespace().next().unwrap().to_owned()
 }
 
-/// What one container hears from a name, tried so often: who answers, and whom it has seen.
+/// Sends `times` requests to `name` from a container. Returns the backend's hostname and the client address it saw for
+/// each request, sorted.
 fn answers(host: &Host, asker: &str, name: &str, times: usize) -> Vec<(String, String)> {
     let find = format!(
         "case {name} in *.*|*:*) a={name};; *) a=$(nslookup -type=a {name} | sed -n 's/^Address: //p' | head -n 1);; esac"
@@ -104,10 +106,10 @@ fn answers(host: &Host, asker: &str, name: &str, times: usize) -> Vec<(String, S
     found
 }
 
-/// Sent in the clear after all else: a capture that does not find it would find nothing.
+/// Plaintext marker sent after all other traffic. It ends the capture and proves that the capture can detect plaintext.
 const LAST: &[u8] = b"xxxxxxxxxxxxxxxx and no more";
 
-/// Reads what a program says until it listens.
+/// Reads a program's output until it reports that it is listening.
 fn listens(said: &mut impl BufRead) {
     let mut text = String::new();
     while !text.contains("listening on") {
@@ -115,11 +117,12 @@ fn listens(said: &mut impl BufRead) {
     }
 }
 
-/// Has something done that brings three million bytes over a host's cable; how many packets tcpdump saw with sixteen of `x`.
+/// Captures a host's `eth0` while `work` transfers at least 3 MB over it. Returns the number of packets that contain 16
+/// consecutive `x` bytes.
 pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", host.network().display()));
-    // Its buffer holds all of them until they are read.
+    // The capture buffer is large enough to hold all packets until they are read.
     command.args(["--", "timeout", "60", "tcpdump", "-i", "eth0", "-p", "-U", "-B", "32768", "-w", "-"]);
     let mut capture = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut said = BufReader::new(capture.stderr.take().unwrap());
@@ -136,7 +139,7 @@ pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
         file.read_exact(&mut bytes).expect("tcpdump sees what is sent in the clear");
         bytes
     };
-    // pcap-savefile(5): a header, and one with its length before each packet.
+    // pcap-savefile(5): a file header, then a header with the length before each packet.
     read(24);
     let (mut total, mut plain, mut packet) = (0, 0_u64, Vec::<u8>::new());
     while !packet.ends_with(LAST) {
@@ -152,7 +155,7 @@ pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
     plain.checked_sub(1).expect("what is sent in the clear is found")
 }
 
-/// iperf3 on a container's network, to be started.
+/// Returns a command that runs iperf3 in a container's network namespace.
 fn iperf3(host: &Host, container: &str) -> Command {
     let pid = host.ok(&["inspect", "-f", "{{.State.Pid}}", container]);
     let mut command = host.run_command("nsenter");
@@ -160,7 +163,7 @@ fn iperf3(host: &Host, container: &str) -> Command {
     command
 }
 
-/// One of them fetches four megabytes from the other.
+/// Asserts that the iperf3 client can download 4 MB from the server.
 fn transfers(mut client: Command, mut server: Command, address: &str) {
     let mut server = server.args(["--server", "--one-off", "--forceflush"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut said = BufReader::new(server.stdout.take().unwrap());
@@ -171,14 +174,15 @@ fn transfers(mut client: Command, mut server: Command, address: &str) {
     assert!(report["end"]["sum_received"]["bytes"].as_u64() >= Some(4_000_000), "{output:?}");
 }
 
-/// Whether so many answer this one, and nobody fails.
+/// Returns whether the client gets responses from exactly `expected` backends of `web`, with no failed request.
 fn is_heard(host: &Host, asker: &str, expected: usize) -> bool {
     let mut who: Vec<_> = answers(host, asker, "web", 15).into_iter().map(|(who, _)| who).collect();
     who.dedup();
     who.len() == expected && !who.contains(&String::new())
 }
 
-/// A network of no stack: made on a manager, and then everybody's, standalone containers' too.
+/// Checks an overlay network created on a manager with `network create`. Stacks, services and standalone containers on
+/// all nodes can use it.
 fn a_network_made_by_command(cluster: &Cluster) {
     let (manager, worker) = (cluster.host(1), cluster.host(2));
     let create = ["network", "create", "-d", "overlay", "--subnet"];
@@ -191,7 +195,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
     cluster.wait_for("the worker has it", || worker.orca(&["network", "inspect", "data"]).status.success());
     let db = ["run", "-d", "--name", "db", "--hostname", "db", "--network", "data", "--network-alias", "store"];
     worker.ok(&[&db[..], &["--ip", "10.99.0.10", "busybox", "sh", "-c", &ANSWER.replace("$$", "$")]].concat());
-    // A stack, a service and a container of another node share it, and find who is there.
+    // A stack, a service and a container on another node share the network and resolve the names on it.
     let text = "services: { ask: { image: busybox, command: [sleep, '600'], stop_grace_period: 0s, networks: [net], \
                 deploy: { placement: { constraints: [node.hostname==host1] } } } }\n\
                 networks: { net: { external: true, name: data } }\n";
@@ -224,7 +228,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
     assert!(told("shop_front").ends_with("{\"encrypted\":\"\"}\n"));
     assert!(manager.fails(&["run", "--rm", "--network", "idle", "busybox", "true"]).contains("--attachable"));
     assert_eq!(manager.ok(&["network", "prune", "-f"]), "Deleted Networks:\nidle\n\n");
-    // A manager without a part in a network tells all the same who is on it.
+    // A manager with no endpoint on a network still reports the services on it.
     manager.ok(&["network", "create", "-d", "overlay", "there"]);
     let far = ["service", "create", "-q", "--name", "far", "--stop-grace-period", "0s", "--network", "there"];
     manager.ok(&[&far[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
@@ -233,7 +237,8 @@ fn a_network_made_by_command(cluster: &Cluster) {
     manager.ok(&["network", "rm", "there"]);
 }
 
-/// `db` on the worker has an address in nobody's part of `data`, and gets one in that of the manager, where `three` is.
+/// Checks static addresses. `db` on the worker starts with an address outside all node blocks of `data`, and then takes
+/// one from the block of the manager, which runs `three`.
 fn chooses_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
     let run = |address| ["run", "--rm", "--network", "data", "--ip", address, "busybox", "true"];
     let refused = manager.fails(&run("10.99.0.10"));
@@ -246,19 +251,20 @@ fn chooses_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
         let refused = worker.fails(&["network", "connect", "--ip", address, "data", "db"]);
         assert!(refused.contains(holder), "{refused}");
     }
-    // The last of the part's eight.
+    // The last of the block's eight addresses.
     let free = Ipv4Addr::from_bits(gateway.parse::<Ipv4Addr>().unwrap().to_bits() + 7).to_string();
     worker.ok(&["network", "connect", "--ip", &free, "data", "db"]);
     let is_found = |name: &str| answers(manager, "three", name, 1).first().is_some_and(|(who, _)| who == "db");
     cluster.wait_for("it is found in the other node's part", || is_found(&free) && is_found("db"));
     let refused = manager.fails(&run(free.as_str()));
     assert!(refused.contains("container db"), "{refused}");
-    // What was left is free, and so is what a container had that has ended.
+    // An address is released on disconnect, and when its container exits.
     manager.ok(&run("10.99.0.10"));
     cluster.wait_for("the address is given back", || worker.orca(&run("10.99.0.10")).status.success());
 }
 
-/// What both say of `far`, which runs on the worker alone, before and after it gets a second task.
+/// Checks what both nodes report about the service `far`, which runs only on the worker, before and after it is scaled
+/// to two tasks.
 fn tells_of_services(cluster: &Cluster, manager: &Host, worker: &Host) {
     let task = worker.ok(&["ps", "-q", "--filter", "name=far"]);
     let mut vip = String::new();
@@ -291,7 +297,8 @@ fn tells_of_services(cluster: &Cluster, manager: &Host, worker: &Host) {
     assert!(!worker.ok(&["net", "ls"]).contains("VIPS"));
 }
 
-/// A hundred pings a second until its input ends. It prints how many were answered, and for how many milliseconds none was at most.
+/// Script that sends 100 pings per second until EOF on stdin. It prints the number of replies and the longest gap
+/// without a reply in milliseconds.
 const PINGS: &str = "
 import socket, struct, sys, threading, time
 s = socket.socket(socket.AF_INET, socket.SOCK_RAW, 1); s.connect((sys.argv[1], 0)); s.settimeout(0.1)
@@ -317,7 +324,7 @@ for number, at in enumerate(sent):
 print(len(came), int(longest * 1000))
 ";
 
-/// Such pings.
+/// A running [`PINGS`] script.
 struct Pings(Child, BufReader<std::process::ChildStdout>);
 
 impl Pings {
@@ -333,7 +340,7 @@ impl Pings {
         Self(child, said)
     }
 
-    /// Ends them: how many were answered, and the longest time without an answer in ms.
+    /// Stops pinging. Returns the number of replies and the longest gap without a reply in milliseconds.
     fn end(mut self) -> (u64, u64) {
         drop(self.0.stdin.take());
         let text = std::io::read_to_string(self.1).unwrap();
@@ -351,13 +358,13 @@ fn run_dir(host: &Host) -> String {
     host.socket().trim_start_matches("unix://").trim_end_matches("/orca.sock").to_owned()
 }
 
-/// The process id of a host's netd, on that host.
+/// Returns the PID of a host's netd, in that host's PID namespace.
 pub fn netd(host: &Host) -> String {
-    // The pattern is no part of what it matches.
+    // The brackets keep the pattern from matching its own command line.
     host.run(&["sh", "-c", "pgrep -f '[n]etd --run-dir' | sort -n | tail -n 1"]).trim().to_owned()
 }
 
-/// Has another netd take over from that of a host, as an upgrade does.
+/// Starts a new netd that takes over from the host's current one, as in an upgrade.
 pub fn replace_netd(cluster: &Cluster, host: &Host) -> Child {
     let before = netd(host);
     let mut command = host.run_command(host.program().to_str().unwrap());
@@ -370,7 +377,8 @@ pub fn replace_netd(cluster: &Cluster, host: &Host) -> Child {
     successor
 }
 
-/// Three things that happen to this node's end of the mesh: another netd takes over, its device is deleted, it gets another node's key.
+/// Checks that the mesh recovers from a netd handover, a deleted mesh interface, and a key that duplicates another
+/// node's.
 fn mends(cluster: &Cluster, first: &Host, asker: &str, second: &Host, there: &str) {
     let ping = format!("ping -c 1 -W 2 {there} > /dev/null && echo reached");
     let reaches = || within(first, asker, &ping) == "reached";
@@ -379,12 +387,12 @@ fn mends(cluster: &Cluster, first: &Host, asker: &str, second: &Host, there: &st
     assert!(reaches());
     let (count, longest) = pings.end();
     eprintln!("handed over: {count} pings were answered, and none for {longest} ms");
-    // `make bench-net` knows it better.
+    // A loose bound. `make bench-net` measures this precisely.
     assert!(longest < 1_000, "{longest} ms");
     let device = first.run(&["sh", "-c", "ip -o link | sed -n 's/^[0-9]*: \\([^:]*mesh\\):.*/\\1/p'"]);
     first.run(&["ip", "link", "delete", device.trim()]);
     cluster.wait_for("the device comes back, and with it the way", reaches);
-    // As a machine has it that was copied while it ran.
+    // Duplicate the first node's key, as happens when a running machine is cloned.
     let file = |host: &Host| format!("{}/secrets/mesh", run_dir(host));
     let kept = |host: &Host| serde_json::from_str::<Value>(&host.run(&["cat", &file(host)])).unwrap();
     let mut own = kept(second);
@@ -411,12 +419,12 @@ fn services_reach_each_other_across_nodes() {
     let (first, asker) = elsewhere(&cluster, "ask", None);
     let (second, web) = elsewhere(&cluster, "web", Some(first));
     let (third, alone) = elsewhere(&cluster, "alone", None);
-    // Who is asked sees who asks, under its own address.
+    // The backend sees the client's own address.
     let own = address(first, &asker);
     let there = address(second, &web);
     let heard = answers(first, &asker, &there, 2);
     assert!(heard.iter().all(|(_, whom)| whom.contains(&own)) && heard.len() == 2, "{heard:?} to {own}");
-    // So it is in IPv6, though the cable has none.
+    // The same holds for IPv6, although the underlay is IPv4-only.
     let six = |host: &Host, container: &str| {
         let format = "{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}";
         host.ok(&["inspect", "-f", format, container]).trim().to_owned()
@@ -427,24 +435,24 @@ fn services_reach_each_other_across_nodes() {
         own.contains(':') && heard.iter().all(|(_, whom)| whom.contains(&own)) && heard.len() == 2,
         "{heard:?} to {own}"
     );
-    // All of them are found by name.
+    // `tasks.web` resolves to all tasks.
     let names = within(first, &asker, "nslookup tasks.web 2>/dev/null | grep -c 'Address.*: *10\\.'");
     assert_eq!(names, "3", "{}", within(first, &asker, "nslookup tasks.web"));
     a_network_made_by_command(&cluster);
-    // Another network is another world, whoever sends.
+    // Different networks are isolated from each other in both directions.
     assert_eq!(within(third, &alone, &ask(&there, "/cgi-bin/me").replace("-w 3", "-w 1")), "");
     let (fourth, other) = elsewhere(&cluster, "alone", Some(third));
     let away = address(fourth, &other);
     assert_eq!(within(first, &asker, &format!("ping -c 1 -W 1 {away} > /dev/null && echo reached")), "");
     assert_eq!(within(third, &alone, &format!("ping -c 1 -W 2 {away} > /dev/null && echo reached")), "reached");
-    // A large answer comes whole, and none of it is to be read on the cable.
+    // A large response arrives intact, and is encrypted on the wire.
     let sum = within(second, &web, "md5sum < /www/big");
     let plain = plain_packets(first, || {
         assert_eq!(within(first, &asker, &format!("{} | md5sum", ask(&there, "/big"))), sum);
     });
     assert_eq!(plain, 0, "plain text on the cable");
     transfers(iperf3(first, &asker), iperf3(second, &web), &there);
-    // The daemon goes and comes: no packet is lost. Meanwhile there is less room on its way to the other one.
+    // Restarting the daemon loses no packets. At the same time, lower the path MTU to the other node.
     let pings = Pings::start(first, &asker, &there);
     let (at, to) = (number(first), number(second));
     second.run(&["ip", "route", "add", &first.address(), "dev", "eth0", "mtu", "1400"]);
@@ -452,22 +460,23 @@ fn services_reach_each_other_across_nodes() {
     cluster.hosts[to - 1].args = ["--metrics-addr", "127.0.0.1:9400"].map(str::to_owned).into();
     cluster.start_daemon(to);
     let (first, second) = (cluster.host(at), cluster.host(to));
-    // Both ends heed that: what 80 bytes of the mesh leave of it. Containers that were there before send long answers all the same.
+    // Both ends lower their MTU to the path MTU minus 80 bytes of mesh overhead. Existing containers can still send
+    // large responses.
     let heeds = |host: &Host| !host.run(&["sh", "-c", "ip -o link | grep 'mtu 1320' || true"]).is_empty();
     cluster.wait_for("both ends send shorter packets", || [first, second].into_iter().all(heeds));
     let (count, longest) = pings.end();
     assert!(count > 50 && longest == 0, "{count} were answered, and none for {longest} ms");
     assert_eq!(within(first, &asker, &format!("{} | md5sum", ask(&there, "/big"))), sum);
     mends(&cluster, first, &asker, second, &there);
-    // What a worker counts is listed, and all that is listed of other nodes is counted.
+    // Every metric that a worker serves is documented, and it serves all metrics documented under "Other nodes".
     let text = cluster.host(to).run(&["curl", "-fsS", "http://127.0.0.1:9400/metrics"]);
     let ([listed, of_cluster], counted) = (metrics::listed(), metrics::counted(&text));
     assert!(counted.is_superset(&of_cluster) && counted.is_subset(&(&listed | &of_cluster)), "{text}");
     assert!(text.contains("orca_mesh_peers 2\n") && !text.contains("orca_raft_"), "{text}");
-    // The doctor finds every way open, and names the one that is cut.
+    // `network doctor` finds all paths working, and then names the one that is blocked.
     let manager = cluster.host(1);
     cluster.wait_for("all is well", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
-    // Given a node, it asks that one alone.
+    // Given a node, the doctor checks only that node.
     let found = manager.ok(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
     assert!(found.lines().all(|line| line.starts_with("ok host2 ")), "{found}");
     assert!(found.contains("mesh host1") && found.contains("mesh host3"), "{found}");
@@ -477,7 +486,8 @@ fn services_reach_each_other_across_nodes() {
     let said = String::from_utf8_lossy(&found.stdout).into_owned();
     let silent = format!("it does not answer at {}", cluster.host(to).address());
     assert!(found.status.code() == Some(1) && said.contains(&silent) && said.contains("let UDP port 2378"), "{said}");
-    // A worker is refused another node's address. A manager is trusted, and both nodes are named.
+    // A worker that advertises another node's address is rejected. A manager is trusted, and the conflict is reported
+    // with both nodes.
     let taken = cluster.host(3).address();
     for number in [2, 1] {
         cluster.kill_daemon(number);

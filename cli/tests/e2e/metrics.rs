@@ -1,4 +1,5 @@
-//! `orca daemon --metrics-addr`: what a node counts, and that docs/METRICS.md lists just that.
+//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/METRICS.md lists exactly those
+//! metrics.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ fn scrape(node: &Node) -> String {
     node.get(&format!("http://{ADDRESS}/metrics")).expect("metrics are served")
 }
 
-/// The number of this name and these labels.
+/// Returns the value of the series `of`, given as a name with labels.
 fn number(text: &str, of: &str) -> f64 {
     let line = text.lines().find_map(|line| line.strip_prefix(of)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {of} in\n{text}")).parse().unwrap()
@@ -43,7 +44,7 @@ fn everything_that_is_counted_is_listed_and_what_is_listed_is_counted() {
     assert!(memory > 0.0 && memory < f64::from(64 << 20), "{memory}");
     assert!(number(&text, &format!("orca_container_pids{of}")) >= 1.0);
     assert!(text.contains("image=\"busybox\",project=\"shop\",service=\"web\"} 1"), "{text}");
-    // What ran is known of one that is over, and what it used is not.
+    // An exited container reports its exit code but no resource usage.
     assert!(text.contains("orca_container_last_exit_code{container=\"over\""), "{text}");
     assert!(!text.contains("orca_container_pids{container=\"over\""), "{text}");
     assert_eq!(number(&text, "orca_raft_leader"), 1.0);
@@ -54,14 +55,14 @@ fn everything_that_is_counted_is_listed_and_what_is_listed_is_counted() {
     assert_eq!(counted(&text), listed, "docs/METRICS.md against /metrics");
 }
 
-/// What the page has of every node that is a manager, and what of those of a cluster besides.
+/// Returns the metrics in docs/METRICS.md: those of every manager, and the additional ones of multi-node clusters.
 pub fn listed() -> [BTreeSet<String>; 2] {
     let page = include_str!("../../../docs/METRICS.md");
     let (all, of_cluster) = page.split_once("\n## Other nodes\n").unwrap();
     [all, of_cluster].map(|part| part.lines().filter_map(row).collect())
 }
 
-/// What is served, as `name kind help`.
+/// Returns the metrics in a scrape, each as `name kind help`.
 pub fn counted(text: &str) -> BTreeSet<String> {
     let of_line = |line: &str| line.strip_prefix("# HELP ").map(str::to_owned);
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
@@ -73,10 +74,10 @@ pub fn counted(text: &str) -> BTreeSet<String> {
     found.collect()
 }
 
-/// Writes and computes, and never ends.
+/// Script that uses CPU and never exits.
 const WORK: &str = "while :; do i=0; while [ $i -lt 2000 ]; do i=$((i+1)); done; sleep 0.1; done";
 
-/// `| \`name\` | kind | help |` as `name kind help`.
+/// Converts a table row of docs/METRICS.md to `name kind help`.
 fn row(line: &str) -> Option<String> {
     let cells: Vec<&str> = line.strip_prefix("| `")?.strip_suffix(" |")?.split(" | ").collect();
     let [name, kind, help] = cells[..] else { panic!("{line}") };

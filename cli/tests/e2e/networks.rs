@@ -1,4 +1,4 @@
-//! Networks, names and published ports.
+//! Tests for network isolation, DNS and published ports.
 
 use std::io::Write;
 use std::net::{IpAddr, TcpListener, UdpSocket};
@@ -17,7 +17,8 @@ services:
 networks: { front: {}, back: { internal: true } }
 "#;
 
-/// Asks a page by name. The static busybox cannot load the C library's resolver; nslookup and nc do without.
+/// Returns a script that fetches a page by host name. It uses `nslookup` and `nc`, because static busybox cannot load
+/// the C library's resolver.
 pub fn fetch(name: &str) -> String {
     format!(
         "address=$(nslookup {name} | awk '/^Name/ {{ found = 1 }} found && /^Address/ {{ print $NF; exit }}'); {}",
@@ -25,7 +26,7 @@ pub fn fetch(name: &str) -> String {
     )
 }
 
-/// Asks a page of an address.
+/// Returns a script that fetches a page from `address`.
 fn get(address: &str) -> String {
     format!("printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | timeout 5 nc -w 3 {address} 80 | grep root")
 }
@@ -60,7 +61,7 @@ fn names_isolation_and_ports() {
     assert!(node.get("http://127.0.0.1:8081/passwd").is_none());
 }
 
-/// A name server at an address of the node's host, for which every name means `answer`.
+/// Starts a DNS server at an address on the node's host. It resolves every name to `answer`.
 fn name_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
     if !address.is_loopback() {
         node.in_host(&["ip", "address", "add", &address.to_string(), "dev", "lo"]);
@@ -68,14 +69,14 @@ fn name_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
     answer_in(&node.host(), address, answer);
 }
 
-/// The same in any network namespace that has the address.
+/// Starts a DNS server that resolves every name to `answer`, in a network namespace that already has `address`.
 fn answer_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
     let socket = net::netlink::netns::within(netns, || Ok(UdpSocket::bind((address, 53)).unwrap())).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     std::thread::spawn(move || {
         let mut message = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut message) {
-            // The question again, as an answer with one record: its name, A, IN, a minute, four bytes.
+            // Turn the query into a response with one record: the queried name, type A, class IN, TTL 60, four bytes.
             (message[2], message[3], message[7]) = (0x81, 0x80, 1);
             let record = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4];
             socket.send_to(&[&message[..length], &record[..], &answer[..]].concat(), from).unwrap();
@@ -106,7 +107,7 @@ fn name_servers_and_further_hosts_are_as_given() {
             assert!(told.contains(expected), "{run:?}: no {expected:?} in\n{told}");
         }
     }
-    // On an internal network one that is on it is asked, and no other.
+    // On an internal network, only DNS servers on that network are queried.
     node.ok(&["network", "create", "--internal", "--subnet", "10.88.0.0/24", "closed"]);
     node.ok(&["run", "-d", "--name", "dns", "--network", "closed", "--ip", "10.88.0.53", "busybox", "sleep", "600"]);
     let netns = format!("/proc/{}/ns/net", node.ok(&["inspect", "-f", "{{.State.Pid}}", "dns"]).trim());
@@ -118,7 +119,8 @@ fn name_servers_and_further_hosts_are_as_given() {
     };
     assert!(inside(&["--dns", "192.0.2.53"]).contains("NXDOMAIN"));
     assert!(inside(&["--dns", "192.0.2.53", "--dns", "10.88.0.53"]).contains("203.0.113.3"));
-    // Without --dns the host's are asked. The file is the machine's, but in the node's namespace its addresses are the test's.
+    // Without `--dns`, the host's servers are used. `/etc/resolv.conf` is this machine's, but in the node's namespace
+    // the test owns those addresses.
     let servers = net::dns::parse_resolv_conf(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
     if let Some(server) = servers.iter().find(|server| server.is_ipv4()) {
         name_server(&node, server.ip(), [203, 0, 113, 2]);
@@ -178,7 +180,7 @@ fn a_port_is_chosen_from_a_range() {
     }
     let error = node.fails(125, &["run", "-d", "-p", "8100-8101:80", "busybox", "true"]);
     assert!(error.contains("no free port in 8100-8101"), "{error}");
-    // A container that rests gives its number away, and has the same or another one when it starts.
+    // A stopped container releases its port, and may get a different one when it starts again.
     let published = |name: &str| node.ok(&["port", name, "80"]).lines().next().unwrap().to_owned();
     node.ok(&["restart", "-t", "0", "two"]);
     assert_eq!(published("two"), "0.0.0.0:8101");
@@ -193,7 +195,7 @@ fn a_port_is_chosen_from_a_range() {
     assert_eq!(published("one"), "0.0.0.0:8101");
     node.wait_for("it answers there", || node.get("http://127.0.0.1:8101/passwd").is_some());
 
-    // Two ranges go port by port.
+    // Two ranges are mapped port by port.
     let script = "httpd -p 80 -h /etc && exec httpd -f -p 81 -h /var/data";
     node.ok(&["run", "-d", "-p", "8090-8091:80-81", "busybox", "sh", "-c", script]);
     for url in ["http://127.0.0.1:8090/passwd", "http://127.0.0.1:8091/seed"] {
@@ -216,7 +218,7 @@ fn ports_that_an_image_exposes_are_published_on_free_ones() {
     assert!(of("53/udp") >= 32_768);
     let url = format!("http://127.0.0.1:{}/passwd", of("80/tcp"));
     node.wait_for("it answers", || node.get(&url).is_some());
-    // A program of the host takes the number while the container rests.
+    // A host process takes the port while the container is stopped.
     node.ok(&["stop", "-t", "0", "web"]);
     let mut holder = None;
     node.wait_for("it is free", || {

@@ -1,10 +1,10 @@
-//! Services that programs provide, and models.
+//! Tests for Compose `provider:` services and `models:`, which are implemented by external executables.
 
 use std::os::unix::fs::PermissionsExt;
 
 use crate::support::Node;
 
-/// Writes an executable into the node's own directory of programs; the PATH with it.
+/// Writes an executable to the node's `bin` directory. Returns a `PATH` that includes that directory.
 fn program(node: &Node, name: &str, text: &str) -> String {
     let path = node.file(&format!("bin/{name}"), text);
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -130,7 +130,8 @@ models:
     node.ok(&["compose", "-p", "clever", "down"]);
 }
 
-/// Tells which containers are up whenever it is called: each leaves a mark in the volume as long as it runs.
+/// Provider that records which containers are running at each call. Each container keeps a marker file in the volume
+/// while it runs.
 const WITNESS: &str = r#"#!/bin/sh
 [ "$2" = metadata ] && { echo '{"stop":{"parameters":[]}}'; exit; }
 echo "$3: $(ls $MARKS | tr '\n' ' ')" >> $(dirname "$0")/seen

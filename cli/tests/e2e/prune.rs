@@ -1,4 +1,4 @@
-//! What `prune` asks, takes and leaves.
+//! Tests for the `prune` commands: the confirmation prompt, and what is removed and kept.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -17,7 +17,7 @@ fn answered(node: &Node, args: &[&str], answer: &str) -> Output {
 fn a_system_prune_takes_what_nobody_uses() {
     let node = Node::start().with_busybox();
     for number in ["one", "two"] {
-        // The second takes the first one's name, which then has none.
+        // The second commit takes the tag, which leaves the first image dangling.
         node.ok(&["run", "--name", "maker", "busybox", "sh", "-c", &format!("echo {number} > /made")]);
         node.ok(&["commit", "maker", "made"]);
         node.ok(&["rm", "maker"]);

@@ -1,4 +1,4 @@
-//! nginx, PostgreSQL and redis from Debian packages, as one application.
+//! Tests a real application made of nginx, PostgreSQL and Redis from Debian packages.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Clusters that have lost their managers: from a backup, and from what one manager still has.
+//! Tests for recovering a cluster that has lost its managers, from a backup or from one surviving manager.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ fn pid_on(cluster: &Cluster, number: usize) -> String {
     host.ok(&["inspect", "-f", "{{.State.Pid}}", host.ok(&["ps", "-q"]).trim()])
 }
 
-/// Whether a container of this process is among those of the host.
+/// Returns whether the host has a running container with this PID.
 fn runs(cluster: &Cluster, number: usize, pid: &str) -> bool {
     let host = cluster.host(number);
     host.ok(&["ps", "-q"]).lines().any(|id| host.ok(&["inspect", "-f", "{{.State.Pid}}", id]) == pid)
@@ -23,10 +23,10 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     with_busybox(&cluster);
     assert!(cluster.host(1).fails(&["swarm", "backup", "x"]).contains("swarm init"), "a lone node has no cluster");
     cluster.form(1, 1);
-    // Longer than it takes to put another machine in place of the manager.
+    // Use a heartbeat period that is longer than it takes to replace the manager.
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     deploy(cluster.host(1), 2);
-    // Certificates come from a CA whose key no manager has, which signs for nodes of the cluster only.
+    // Switch to an external CA. No manager has its key, and it signs only for nodes of the cluster.
     let outside = Outside::start(&cluster, &cluster.host(1).ok(&["swarm", "ca"]));
     let taken_over = cluster.host(1).ok(&["swarm", "ca", "--rotate", "--external-ca", &outside.flag()]);
     assert_eq!(taken_over, outside.certificate());
@@ -34,11 +34,11 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (backup, key_file) = (path("backup"), path("key"));
     let first = cluster.host(1);
-    // The key is printed once, and is not in the file.
+    // The key is printed once and is not stored in the backup.
     let key = first.ok(&["swarm", "backup", "-q", &backup]);
     assert!(key.starts_with("ORCAKEY-1-"), "{key}");
     std::fs::write(&key_file, &key).unwrap();
-    // With the same key again, in place of the one before.
+    // Overwrite the backup, reusing the same key.
     first.ok(&["swarm", "backup", "--key-file", &key_file, &backup]);
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&backup).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600);
@@ -49,7 +49,7 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     let verify = ["swarm", "backup", "--verify", "--key-file", &key_file, &backup];
     let said = cluster.host(3).ok(&verify);
     assert!(said.contains("Nodes:    2 (1 managers)") && said.contains("Services: 1 (2 tasks)"), "{said}");
-    // What is not the backup, or not its key, is told apart.
+    // A truncated backup, a wrong key and a file that is not a backup each give a distinct error.
     let (cut, other) = (path("cut"), path("other"));
     std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
     std::fs::write(&other, format!("ORCAKEY-1-{}", "1".repeat(50))).unwrap();
@@ -58,18 +58,18 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     assert!(fails(&["backup", "--verify", "--key-file", &key_file, &cut]).contains("cut short"));
     assert!(fails(&["restore", "--key-file", &other, &backup]).contains("not the key"));
     assert!(fails(&["restore", "--key-file", &key_file, &key_file]).contains("no backup"));
-    // Nor is anything restored over what lives.
+    // Restoring over a live cluster is rejected.
     let restore = ["swarm", "restore", "--key-file", &key_file, "--advertise-addr", "10.77.0.1", &backup];
     assert!(first.fails(&restore).contains("already part of a cluster"));
     let error = third.fails(&["swarm", "restore", "--key-file", &key_file, &backup, "--advertise-addr", "10.77.0.3"]);
     assert!(error.contains("are alive (10.77.0.1:2377)"), "{error}");
     assert!(third.ok(&["info"]).contains(" Swarm: inactive"));
-    // The manager is gone, and another machine takes its address.
+    // The manager is lost, and another machine takes over its address.
     let before = pid_on(&cluster, 2);
     cluster.cut_power(1);
     let third = cluster.host(3);
     third.run(&["ip", "addr", "add", "10.77.0.1/24", "dev", "eth0"]);
-    // As if the other machine had told its neighbours.
+    // Flush the ARP cache, as if the new machine had announced itself.
     cluster.host(2).run(&["ip", "neigh", "flush", "dev", "eth0"]);
     let said = third.ok(&restore);
     assert!(said.contains("only manager"), "{said}");
@@ -79,13 +79,13 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
         places.len() == 2 && !places.contains(&"host1".to_owned())
     });
     assert!(runs(&cluster, 2, &before), "nothing was restarted");
-    // It is a cluster like any other: over a crash, and when it is written to.
+    // The restored cluster works like any other: it survives a crash and accepts writes.
     cluster.kill_daemon(3);
     cluster.start_daemon(3);
     let third = cluster.host(3);
     third.ok(&["node", "update", "--label-add", "a=b", "host2"]);
     assert!(third.ok(&["swarm", "backup", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
-    // Back to a CA of the cluster's own, which the other one has signed for and is not asked by any more.
+    // Rotate back to a built-in CA. The external CA cross-signs it and is not needed afterwards.
     let own = third.ok(&["swarm", "ca", "--rotate"]);
     assert!(own.starts_with("-----BEGIN CERTIFICATE") && own != taken_over);
     drop(outside);
@@ -107,13 +107,13 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     let restore = ["swarm", "restore", "--key-file", &key_file, "--advertise-addr", "10.77.0.2", &backup];
     cluster.host(2).ok(&restore);
     let data = cluster.host(2).data_dir();
-    // Killed before the restored state took the place of the one before: it is there at the next start.
+    // Crash before the restored state replaces the old state: the next start completes the restore.
     cluster.stop_daemon(2);
     std::fs::rename(data.join("raft"), data.join("raft.next")).unwrap();
     cluster.start_daemon(2);
     let second = cluster.host(2);
     cluster.wait_for("it leads", || node_ls(second) == ["host2 Ready Active Leader"]);
-    // Killed before it counted: nothing comes of it.
+    // Crash before the restore is committed: the next start discards it.
     second.ok(&["swarm", "leave", "--force"]);
     copy(&data.join("raft"), &data.join("raft.next"));
     cluster.stop_daemon(2);
@@ -121,13 +121,15 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     assert!(!data.join("raft.next").exists());
     assert!(cluster.host(2).ok(&["info"]).contains(" Swarm: inactive"));
     cluster.host(2).ok(&restore);
-    // Killed while it left, when its state was gone and its place was not: it leaves when it is told so again.
+    // Crash during `swarm leave`, with the Raft state deleted but the membership file still present: leaving again
+    // succeeds.
     cluster.kill_daemon(2);
     std::fs::remove_dir_all(data.join("raft")).unwrap();
     cluster.start_daemon(2);
     cluster.host(2).ok(&["swarm", "leave", "--force"]);
     assert!(cluster.host(2).ok(&["info"]).contains(" Swarm: inactive"));
-    // Killed before its state said that it is open to others: it is alone as before, with what it has, and can be opened.
+    // Crash before `swarm init` is committed to the state: the node is standalone again, keeps its data, and can be
+    // initialized.
     assert!(cluster.host(2).orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     cluster.stop_daemon(2);
     copy(&data.join("raft"), &data.join("lone"));
@@ -163,11 +165,11 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     assert!(cluster.host(4).fails(&force).contains("no manager of a cluster"));
     let error = third.fails(&["swarm", "init", "--force-new-cluster", "--cert-expiry", "2h"]);
     assert!(error.contains("cannot be used with"), "{error}");
-    // The last thing that was acknowledged is not lost.
+    // The last acknowledged write must survive.
     let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "--rotate", "worker"]);
     let before = (pid_on(&cluster, 3), pid_on(&cluster, 4));
     cluster.cut_power(1);
-    // Another one leaves all the same, and its user is told at once what the last one cannot do then.
+    // A second manager leaves with `--force`. The command warns immediately that the last manager will have no quorum.
     let silent = "host1 Ready Active Unreachable".to_owned();
     cluster.wait_for("host1 is missed", || node_ls(cluster.host(2)).contains(&silent));
     let left = cluster.host(2).orca(&["swarm", "leave", "--force"]);
@@ -183,7 +185,7 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     cluster.wait_for("the worker is there", || node_ls(third) == ["host3 Ready Active Leader", "host4 Ready Active"]);
     cluster.wait_for("tasks are elsewhere", || places(third) == ["host3", "host3", "host4", "host4"]);
     assert!(runs(&cluster, 3, &before.0) && runs(&cluster, 4, &before.1), "nothing was restarted");
-    // A lost manager comes back: it is shut out, and may join as a new node.
+    // A lost manager that comes back is locked out, and can rejoin as a new node.
     cluster.boot(1);
     let first = cluster.host(1);
     cluster.wait_for("it knows", || {
@@ -195,11 +197,11 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     let manager = third.ok(&["swarm", "join-token", "-q", "manager"]);
     first.ok(&["swarm", "join", "--token", manager.trim(), "10.77.0.3"]);
     cluster.wait_for("two managers", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 2);
-    // The other way round, and to a new address: the only manager moves.
+    // Go back to a single manager, and move it to a new address.
     third.ok(&["node", "demote", "host1"]);
     cluster.wait_for("one manager", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 1);
     third.run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
-    // Only once it votes alone is there nothing left that it could lose.
+    // The command succeeds only once this manager is the sole voter, so no write can be lost.
     cluster.wait_for("it moves", || {
         third.orca(&["swarm", "init", "--force-new-cluster", "--advertise-addr", "10.77.0.33"]).status.success()
     });

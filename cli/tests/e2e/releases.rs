@@ -1,4 +1,4 @@
-//! Plans, releases and who changed what.
+//! Tests for plans, release history and the audit log.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::support::Node;
 
-/// A Compose file with a secret that must not be seen anywhere.
+/// Writes a Compose file with a secret that must not appear in any output.
 fn file(node: &Node, image: &str, replicas: u32) -> PathBuf {
     let text = format!(
         "services:\n  web:\n    image: {image}\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    \
@@ -49,11 +49,11 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     let last = String::from_utf8_lossy(&applied.stderr).lines().last().unwrap().to_owned();
     let last: Value = serde_json::from_str(&last).unwrap();
     assert_eq!((last["id"].as_str(), last["text"].as_str()), (Some("Service shop_web"), Some("Converged")));
-    // The same file changes nothing, and leaves the number of replicas to who scales.
+    // The same file plans no change, and a manually scaled replica count is kept.
     node.ok(&["service", "scale", "-q", "shop_web=2"]);
     let same = plan(&[]);
     assert_eq!(code(&same), Some(0), "{}", text(&same));
-    // What was planned before is done no more.
+    // A stale plan is rejected.
     let late = run(&["apply", "--progress", "json", "first"]);
     let last: Value =
         serde_json::from_slice(late.stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().unwrap()).unwrap();
@@ -73,7 +73,7 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     let late = run(&["apply", "second"]);
     assert!(text(&late).contains("service shop_web is not what it was"), "{}", text(&late));
 
-    // Releases, back and forth.
+    // Deploy two more releases, then roll back.
     for image in ["app:1", "busybox"] {
         file(&node, image, 1);
         let deployed = run(&["stack", "deploy", "--progress", "json", "-c", "compose.yml", "shop"]);

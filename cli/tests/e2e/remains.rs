@@ -1,4 +1,4 @@
-//! What a node has in the kernel and on disk, counted: what one thing leaves behind shows in the difference.
+//! Snapshots of a node's kernel and disk resources. Comparing two snapshots reveals leaks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use crate::support::Node;
 
-/// Everything by kind; each kind sorted.
+/// A node's resources by kind. Each list is sorted.
 pub type Remains = BTreeMap<&'static str, Vec<String>>;
 
-/// What there is now, but for open descriptors.
+/// Returns the node's current resources, excluding open file descriptors.
 pub fn of(node: &Node) -> Remains {
     let dir = node.dir().display().to_string();
     let mut remains = Remains::new();
@@ -30,7 +30,7 @@ pub fn of(node: &Node) -> Remains {
     remains.insert("links", links.lines().filter_map(|line| line.split(": ").nth(1)).map(str::to_owned).collect());
     remains.insert("routes", lines(&node.in_host(&["ip", "route", "show", "table", "all"])));
     let mut rules = lines(&node.in_host(&["nft", "-s", "list", "ruleset"]));
-    // How many elements a set was made for: it grows with its elements and is not made anew to be smaller.
+    // Ignore the capacity of nftables sets. It grows with their elements and never shrinks.
     rules.retain(|line| !line.starts_with("size "));
     remains.insert("rules", rules);
     remains.insert("records", lines(&node.ok(&["ps", "-aq"])));
@@ -42,7 +42,7 @@ fn is_of_a_container(line: &str) -> bool {
     !line.contains(" daemon ") && !line.contains(" netd ") && line.contains("shim")
 }
 
-/// Processes with `text` in their command lines.
+/// Returns the PID and command line of each process whose command line contains `text`.
 pub fn processes(text: &str) -> Vec<(i32, String)> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
@@ -56,13 +56,13 @@ pub fn processes(text: &str) -> Vec<(i32, String)> {
     found
 }
 
-/// The node's netd.
+/// Returns the PID of the node's netd.
 pub fn netd(node: &Node) -> Option<i32> {
     let dir = node.run_dir().display().to_string();
     processes(&dir).into_iter().find(|(_, line)| line.contains(" netd ")).map(|(pid, _)| pid)
 }
 
-/// Cgroups of the node's containers.
+/// Returns the cgroup directories of the node's containers.
 fn cgroups(node: &Node) -> Vec<String> {
     let name = format!("orca-{}", node.key());
     let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
@@ -84,12 +84,12 @@ fn lines(text: &str) -> Vec<String> {
     text.lines().map(|line| line.trim().to_owned()).collect()
 }
 
-/// Open descriptors of a process.
+/// Returns the number of open file descriptors of a process.
 pub fn descriptors(pid: i32) -> usize {
     fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count)
 }
 
-/// What the node has when nothing is under way: devices of a removed container go a moment after it.
+/// Returns a snapshot once it stops changing. The interfaces of a removed container are deleted shortly after it.
 pub fn at_rest(node: &Node) -> Remains {
     let mut last = of(node);
     loop {
@@ -102,7 +102,7 @@ pub fn at_rest(node: &Node) -> Remains {
     }
 }
 
-/// Waits until the node has again what it had.
+/// Waits until the node's resources equal `before`. Panics with the difference after 20 seconds.
 pub fn wait_until_again(node: &Node, before: &Remains, what: &str) {
     let begin = std::time::Instant::now();
     loop {

@@ -1,11 +1,12 @@
-//! Runtimes that are programs of their own, in the place of the built-in one: Debian's runc and crun.
+//! Tests for external OCI runtimes in place of the built-in one: Debian's runc and crun.
 
 use std::path::Path;
 use std::process::Stdio;
 
 use crate::support::Node;
 
-/// Debian's crun knows no hybrid cgroups: it gets to see those of v1 only. `unified` runs it as it is.
+/// Wrapper that hides the cgroup v2 mount, because Debian's crun does not support hybrid cgroups. The `cgroup_v2` test
+/// runs crun without it.
 const CRUN: &str = "#!/bin/sh
 exec unshare --mount sh -c 'umount /sys/fs/cgroup/unified 2>/dev/null; exec crun \"$@\"' sh \"$@\"
 ";
@@ -18,7 +19,7 @@ fn node(directory: &Path) -> Node {
     Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc", "--add-runtime", &crun]).with_busybox()
 }
 
-/// Cgroups of this node's containers that are left.
+/// Returns the existing cgroup directories of container `id`.
 fn cgroups(id: &str) -> Vec<std::path::PathBuf> {
     let roots = std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
     let nodes = roots.chain([Path::new("/sys/fs/cgroup").to_owned()]).flat_map(|root| {

@@ -1,4 +1,5 @@
-//! Secrets and configs of the cluster: given, seen, rotated, filled in, removed; and where they are not.
+//! Tests for cluster secrets and configs: creation, access, rotation, templating and removal, and that secrets do not
+//! leak.
 
 use std::io::Write;
 use std::path::Path;
@@ -22,7 +23,7 @@ fn form(hosts: usize) -> Cluster {
     cluster
 }
 
-/// Makes a secret or a config of a text on standard input; its id.
+/// Creates a secret or config from `text` on standard input, and returns its ID.
 fn give(host: &Host, kind: &str, flags: &[&str], name: &str, text: &str) -> String {
     let mut command = host.orca_command(&[&[kind, "create"], flags, &[name, "-"]].concat());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -51,7 +52,7 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     let shown = host.ok(&["secret", "inspect", "key"]) + &host.ok(&["secret", "inspect", "--pretty", "key"]);
     assert!(shown.contains("\"Name\": \"key\"") && !shown.contains(PLANTED) && !shown.contains("Data"), "{shown}");
     assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n"));
-    // What is wrong is told by name.
+    // Errors name the offending object or argument.
     assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key exists already"));
     assert!(host.fails(&["secret", "create", "none", "/dev/null"]).contains("larger than 0 bytes"));
     assert!(host.fails(&["config", "create", "zeros", "/dev/zero"]).contains("at most 1024000 are allowed"));
@@ -66,7 +67,7 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     let refused = host.fails(&["secret", "rm", "key", "nope"]);
     assert!(refused.contains("secret 'key' is in use by the following service: web"), "{refused}");
     assert!(refused.contains("No such secret: nope"), "{refused}");
-    // Docker's way to rotate.
+    // Rotate the secret as in Docker: remove the old one and add the new one under the same target.
     let mut command = host.orca_command(&["secret", "create", "--environment", "NEXT_KEY", "key2"]);
     assert!(command.env("NEXT_KEY", "another").status().unwrap().success());
     let rotate = ["service", "update", "-q", "--secret-rm", "key", "--secret-add", "source=key2,target=key", "web"];
@@ -78,7 +79,7 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     assert_eq!(shown(host), "another");
     assert_eq!(host.ok(&["secret", "rm", "key"]), "key\n");
     assert_eq!(host.ok(&["secret", "ls", "--format", "{{.Name}}"]), "key2\n");
-    // The way back has what it was.
+    // A rollback restores the previous secret's content.
     host.ok(&["service", "rollback", "-q", "web"]);
     assert_eq!(shown(host), PLANTED);
     host.ok(&["service", "rm", "web"]);
@@ -144,7 +145,7 @@ fn a_secret_is_on_the_nodes_that_need_it_and_on_no_disk() {
     for (number, host) in (1..).zip(&cluster.hosts) {
         let base = host.data_dir().parent().unwrap().display().to_string();
         let mut found = lines_of(host.run_command("grep").args(["-rlaF", PLANTED, &base]));
-        // In memory, on the node whose task has it, as long as it does.
+        // The secret is only in memory, only on the node whose task uses it, and only while that task exists.
         let of_task = format!("{base}/run/secrets/");
         if number == 2 {
             assert_eq!(found.iter().filter(|path| path.starts_with(&of_task)).count(), 2, "{found:?}");

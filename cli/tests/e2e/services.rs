@@ -1,4 +1,4 @@
-//! Services by themselves, and stacks, on several nodes.
+//! Tests for standalone services and stacks, on one node and on several.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -16,7 +16,7 @@ fn start(hosts: usize) -> Cluster {
     cluster
 }
 
-/// `orca service create --network none --stop-grace-period 0s FLAGS... busybox COMMAND...`
+/// Runs `orca service create --network none --stop-grace-period 0s FLAGS... busybox COMMAND...`.
 fn create(host: &Host, flags: &[&str], command: &[&str]) -> String {
     host.ok(&[&CREATE, flags, &["busybox"], command].concat())
 }
@@ -29,7 +29,7 @@ fn lines(text: &str) -> Vec<String> {
     lines
 }
 
-/// Node and state of the tasks that are to run.
+/// Returns the node of each task whose desired state is running, sorted.
 fn running(host: &Host, service: &str) -> Vec<String> {
     lines(&host.ok(&["service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}}"]))
 }
@@ -50,14 +50,14 @@ fn a_lone_node_has_services_too() {
     assert_eq!(row, "web replicated 2/2 busybox:latest\n");
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), id.trim());
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "mode=global"]), "");
-    // What a user has to say, and what is known only then.
+    // Errors for a duplicate name, an unknown service, and a rollback without a previous spec.
     assert!(host.fails(&["service", "create", "--name", "web", "busybox"]).contains("exists already"));
     assert!(host.fails(&["service", "inspect", "nope"]).contains("No such service: nope"));
     assert!(host.fails(&["service", "rollback", "web"]).contains("does not have a previous spec"));
     let inspected = "{{.Spec.Mode.Replicated.Replicas}} {{index .Spec.TaskTemplate.ContainerSpec.Args 0}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", inspected, "web"]), "2 sleep\n");
     assert!(host.ok(&["service", "inspect", "--pretty", "web"]).contains("Service Mode:\tReplicated"));
-    // Changes, and what is left of what was before.
+    // Scale and update the service, and check the task history.
     host.ok(&["service", "scale", "web=1"]);
     let update =
         ["service", "update", "--update-monitor", "200ms", "--env-add", "A=1", "--update-order", "start-first"];
@@ -69,20 +69,21 @@ fn a_lone_node_has_services_too() {
     assert_eq!(host.ok(&["service", "inspect", "-f", state, "web"]), "completed A=1\n");
     host.ok(&["service", "rollback", "-q", "web"]);
     assert_eq!(host.ok(&["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"]), "rollback_completed\n");
-    // What nobody has is refused before anything changes.
+    // An unknown image is rejected before anything changes.
     assert!(host.fails(&["service", "update", "-q", "--image", "nope:1", "web"]).contains("nope:1"));
-    // An update that fails says so, and takes nothing with it.
+    // A failed update is reported and leaves the running task alone.
     let (exit, error) = code(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
     assert!(exit == Some(122) && error.contains("update paused due to failure"), "{exit:?} {error}");
     assert_eq!(running(host, "web").len(), 1, "the old one is there as long as the new one is not");
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];
     let (exit, error) = code(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
     assert!(exit == Some(123) && error.contains("rolled back"), "{exit:?} {error}");
-    // That is over, and says nothing of what is asked for next.
+    // A finished rollback does not affect the result of the next command.
     host.ok(&["service", "scale", "-q", "web=2"]);
     let (exit, error) = code(host, &["service", "scale", "-q", "web=2", "nope=2"]);
     assert!(exit == Some(122) && error.contains("No such service: nope"), "{exit:?} {error}");
-    // Of two changes at once the later one holds; what becomes of it is not told as if it were the first one's.
+    // Of two concurrent updates, the later one wins. The first command does not report that update's outcome as its
+    // own.
     let mut first =
         host.orca_command(&["service", "update", "-q", "--update-monitor", "1m", "--env-add", "B=1", "web"]);
     let first = first.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -94,7 +95,7 @@ fn a_lone_node_has_services_too() {
     assert!(output.status.code() == Some(122) && error.contains("was changed again by root@"), "{output:?}");
     assert!(error.contains("the update failed and was rolled back"), "{error}");
     host.ok(&["service", "rm", "web"]);
-    // What becomes unhealthy after its rollout gives way to another task, which does not have the files that made it so.
+    // A task that becomes unhealthy after its rollout is replaced by a task with a fresh file system.
     let check = ["--health-cmd", "test ! -e /sick", "--health-interval", "100ms", "--health-retries", "2"];
     create(host, &[&["--name", "frail", "--restart-delay", "0s", "-q"], &check[..]].concat(), &["sleep", "600"]);
     let healthy = || host.ok(&["ps", "-q", "--filter", "health=healthy"]);
@@ -119,7 +120,7 @@ fn jobs_end_with_the_code_of_what_failed() {
     let flags = ["--mode", "replicated-job", "--restart-condition", "none", "--name", "bad", "-q"];
     let (exit, error) = code(host, &[&CREATE, &flags[..], &["busybox", "sh", "-c", "exit 7"]].concat());
     assert!(exit == Some(7) && error.contains("job bad failed"), "{exit:?} {error}");
-    // Another run of the same.
+    // `--force` runs the job again.
     host.ok(&["service", "update", "-q", "--force", "good"]);
     assert_eq!(host.ok(&["service", "ps", "good", "-q"]).lines().count(), 6);
     let error = host.fails(&[&CREATE, &["--mode", "global-job", "--restart-condition", "any", "busybox"][..]].concat());
@@ -133,7 +134,7 @@ fn services_are_where_they_may_be_and_everywhere() {
     let first = cluster.host(1);
     create(first, &["--name", "agents", "--mode", "global", "-q"], &["sleep", "600"]);
     assert_eq!(running(first, "agents"), ["host1", "host2"]);
-    // A node joins, and has it at once.
+    // A node that joins gets a task of the global service immediately.
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
     cluster.wait_for("host3 has one", || running(first, "agents") == ["host1", "host2", "host3"]);
@@ -141,20 +142,20 @@ fn services_are_where_they_may_be_and_everywhere() {
     let flags = ["--name", "db", "--constraint", "node.labels.disk==ssd", "--replicas", "2", "-q"];
     create(first, &flags, &["sleep", "600"]);
     assert_eq!(running(first, "db"), ["host2", "host2"]);
-    // One that fits nowhere says why: while it is waited for, at the end of the wait, and later.
+    // An unschedulable service reports why: during the wait, on timeout, and later in `service ps`.
     let flags = ["--name", "none", "--timeout", "1s", "--constraint", "node.labels.disk==tape"];
     let (exit, error) = code(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
     let why = "3 nodes: constraint node.labels.disk==tape not met";
     assert!(exit == Some(124) && error.matches(why).count() >= 2, "{error}");
     assert!(first.ok(&["service", "ps", "none", "--no-trunc", "--format", "{{.Error}}"]).contains(why));
     create(first, &["--name", "tapes", "--mode", "global", "--constraint", "node.labels.disk==tape", "-q"], &["true"]);
-    // The label goes to another node, and the tasks follow; a drained node is left.
+    // When the label moves to another node, the tasks follow. A drained node loses its tasks.
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host3"]);
     first.ok(&["node", "update", "--label-rm", "disk", "host2"]);
     cluster.wait_for("the tasks follow", || running(first, "db") == ["host3", "host3"]);
     first.ok(&["node", "update", "--availability", "drain", "host2"]);
     cluster.wait_for("host2 is left", || running(first, "agents") == ["host1", "host3"]);
-    // Rolled over the nodes, one after the other, and back.
+    // Roll the global service across the nodes, one at a time.
     first.ok(&[
         "service",
         "update",
@@ -198,7 +199,7 @@ fn stacks_say_what_becomes_of_them() {
     let rows = host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}"]);
     assert_eq!(lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
     assert_eq!(host.ok(&["service", "logs", "--raw", "shop_web-pre_start-0"]), "prepared\n");
-    // The same again changes nothing.
+    // Deploying the same file again changes nothing.
     let before = host.ok(&["ps", "-q"]);
     assert!(run(deploy(&first)).status.success());
     assert_eq!(lines(&host.ok(&["ps", "-q"])), lines(&before));
@@ -221,7 +222,7 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     assert!(exit == Some(124) && error.contains("not converged within 1s"), "{exit:?} {error}");
     assert!(error.contains("`orca service ps slow` shows how far it is"), "{error}");
     assert_eq!(running(host, "slow").len(), 1);
-    // The daemon's end is none; Ctrl-C is.
+    // A daemon restart does not end the wait, but Ctrl-C does.
     let said = tempfile::NamedTempFile::new().unwrap();
     let text = || std::fs::read_to_string(said.path()).unwrap();
     let mut waiting = host.orca_command(&["service", "update", "--force", "slow"]);
@@ -238,10 +239,10 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     assert!(text().contains("Operation continuing in background"), "{}", text());
     let host = cluster.host(1);
     assert_eq!(host.ok(&state), "updating\n");
-    // What is refused is told apart from what has failed.
+    // A rejected request has a different exit code (125) from a failed operation.
     assert_eq!(code(host, &["service", "create", "--name", "slow", "busybox"]).0, Some(125));
     assert_eq!(code(host, &["service", "scale", "nope=2"]).0, Some(125));
-    // What will not run by itself is not waited for.
+    // The wait ends early if the service cannot recover without intervention.
     for (flags, command, why) in [
         (&["--health-cmd", "false", "--health-interval", "100ms"][..], "sleep 600", "its health check fails"),
         (&["--restart-max-attempts", "1"][..], "exit 3", "it ended with code 3"),

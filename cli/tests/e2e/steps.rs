@@ -1,7 +1,7 @@
-//! Follows processes from one step to the next, and kills one before the step that is asked for (ptrace(2)).
+//! Traces processes with ptrace(2), and kills one just before a chosen step.
 //!
-//! A step is every system call but those that are known to change nothing for others: what is new in the code is a step too,
-//! and cannot be forgotten.
+//! Every system call counts as a step unless it is known to have no externally visible effect. System calls that new
+//! code introduces are therefore covered automatically.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whose steps.
+/// The kind of process being traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
     Daemon,
@@ -17,17 +17,17 @@ pub enum Who {
     Shim,
 }
 
-/// How many steps each has made.
+/// The number of steps that each component has taken.
 pub type Steps = BTreeMap<Who, u64>;
 
-/// What becomes of a command while processes are followed.
+/// The result of tracing processes while a command runs.
 pub struct Followed {
     pub steps: Steps,
-    /// The system call before which the victim was killed.
+    /// The number of the system call before which the victim was killed, if it was.
     pub struck: Option<i64>,
 }
 
-/// What changes nothing that another process, or a successor, could see.
+/// System calls with no effect that another process, or a restarted one, could observe.
 const HARMLESS: &[i64] = &[
     libc::SYS_accept,
     libc::SYS_accept4,
@@ -122,7 +122,7 @@ const HARMLESS: &[i64] = &[
     libc::SYS_waitid,
 ];
 
-/// What PTRACE_GET_SYSCALL_INFO tells at the entry of a system call.
+/// The result of `PTRACE_GET_SYSCALL_INFO` at a system call entry.
 #[repr(C)]
 #[derive(Default)]
 struct Entry {
@@ -136,12 +136,13 @@ struct Entry {
     rest: [u64; 2],
 }
 
-/// Both kinds of stops of ptrace(2) that the crate `libc` does not name.
+/// The `op` of a system call entry, and the signal of a system call stop (ptrace(2)). The `libc` crate defines neither.
 const AT_ENTRY: u8 = 1;
 const SYSCALL_STOP: i32 = libc::SIGTRAP | 0x80;
 
 fn ptrace(request: libc::c_uint, thread: i32, address: usize, data: usize) -> i64 {
-    // SAFETY: the requests of this module write nowhere but into an `Entry`, by `entry`, whose size it tells.
+    // SAFETY: the only request in this module that writes to memory is the one in `entry`, which passes a pointer to an
+    // `Entry` together with its size.
     unsafe { libc::ptrace(request, thread, address, data) }
 }
 
@@ -151,7 +152,7 @@ fn entry(thread: i32) -> Option<Entry> {
     (length > 0 && entry.op == AT_ENTRY).then_some(entry)
 }
 
-/// Whether others could see what comes of it.
+/// Returns whether a system call has an effect that other processes could observe.
 fn is_step(process: i32, thread: i32, call: &Entry) -> bool {
     let number = call.number.cast_signed();
     let makes = |flags: u64| flags & (libc::O_CREAT | libc::O_TRUNC | libc::O_TMPFILE & !libc::O_DIRECTORY) as u64 != 0;
@@ -161,7 +162,7 @@ fn is_step(process: i32, thread: i32, call: &Entry) -> bool {
         libc::SYS_openat2 => makes(ptrace(libc::PTRACE_PEEKDATA, thread, call.args[2] as usize, 0).cast_unsigned()),
         libc::SYS_clone => call.args[0] & libc::CLONE_THREAD as u64 == 0,
         libc::SYS_write => {
-            // Its log, and the way of its threads to wake each other.
+            // Ignore writes to the log (stderr) and to the eventfds that threads use to wake each other.
             let path = fs::read_link(format!("/proc/{process}/fd/{}", call.args[0])).unwrap_or_default();
             call.args[0] != 2 && !path.to_string_lossy().contains("[eventfd]")
         }
@@ -169,10 +170,11 @@ fn is_step(process: i32, thread: i32, call: &Entry) -> bool {
     }
 }
 
-/// The thread, status and code of a change of those that this thread follows, if there is one now.
+/// Polls for a state change of this thread's tracees without blocking. Returns the thread ID, status and code.
 fn wait(kind: libc::idtype_t, thread: i32, changes: i32) -> Option<(i32, i32, i32)> {
     let flags = changes | libc::WNOHANG | libc::__WALL | libc::__WNOTHREAD;
-    // SAFETY: all of a siginfo_t may be zero, and waitid(2) writes no more than one; it fills in what is read of it.
+    // SAFETY: an all-zero `siginfo_t` is valid. waitid(2) writes at most one `siginfo_t`, and fills in the fields that
+    // are read here.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         let done = libc::waitid(kind, thread.cast_unsigned(), &raw mut info, flags);
@@ -181,7 +183,7 @@ fn wait(kind: libc::idtype_t, thread: i32, changes: i32) -> Option<(i32, i32, i3
 }
 
 struct Follower {
-    /// Whose each thread is, and its process.
+    /// The component and process ID of each traced thread.
     threads: BTreeMap<i32, (Who, i32)>,
     steps: Steps,
     strike: Option<(Who, u64)>,
@@ -195,7 +197,7 @@ const OPTIONS: i32 = libc::PTRACE_O_TRACESYSGOOD
     | libc::PTRACE_O_TRACEEXEC;
 
 impl Follower {
-    /// Follows every thread of a process.
+    /// Attaches to every thread of a process.
     fn seize(&mut self, who: Who, process: i32) {
         loop {
             let tasks = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
@@ -213,15 +215,15 @@ impl Follower {
         }
     }
 
-    /// The next stop of any thread, if there is one.
+    /// Returns the next pending stop of any traced thread.
     fn next(&self) -> Option<(i32, i32)> {
         wait(libc::P_ALL, 0, libc::WSTOPPED).map(|(thread, status, _)| (thread, status))
     }
 
-    /// Leaves shims that have ended to their parent, which waits for that.
+    /// Releases exited shims to their real parent, which is waiting to reap them.
     fn let_go_of_ended(&mut self) {
         let has_ended = |thread: i32| {
-            // Stops are told whatever is asked for, and must not be taken here.
+            // waitid(2) reports ptrace stops regardless of the flags, so use `WNOWAIT` to avoid consuming one here.
             let seen = wait(libc::P_PID, thread, libc::WEXITED | libc::WNOWAIT);
             seen.is_some_and(|(_, _, code)| matches!(code, libc::CLD_EXITED | libc::CLD_KILLED | libc::CLD_DUMPED))
         };
@@ -233,7 +235,7 @@ impl Follower {
         }
     }
 
-    /// Goes on after a stop; `false`: the victim was killed.
+    /// Resumes a thread after a stop. Returns `false` if the victim was killed instead.
     fn resume(&mut self, thread: i32, status: i32) -> bool {
         let (event, signal) = (status >> 8, status & 0xff);
         let Some((who, process)) = self.threads.get(&thread).copied() else {
@@ -248,7 +250,7 @@ impl Follower {
             *made += 1;
             if self.strike == Some((who, *made)) {
                 self.struck = Some(call.number.cast_signed());
-                // SAFETY: a signal to a process of the test's own.
+                // SAFETY: this only sends a signal, to a process that belongs to the test.
                 unsafe { libc::kill(process, libc::SIGKILL) };
                 return false;
             }
@@ -258,7 +260,7 @@ impl Follower {
         true
     }
 
-    /// A thread or process that one of those that are followed has made.
+    /// Handles a stop of an untracked thread or process that a tracee has created.
     fn meet(&mut self, thread: i32, event: i32) {
         let process = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
         let process = process.lines().find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok());
@@ -267,7 +269,7 @@ impl Follower {
             self.threads.insert(thread, known);
             ptrace(libc::PTRACE_SYSCALL, thread, 0, 0);
         } else if event != libc::PTRACE_EVENT_EXEC {
-            // Until it is a program of its own.
+            // Let the child run until it calls exec.
             ptrace(libc::PTRACE_CONT, thread, 0, 0);
         } else if fs::read_to_string(format!("/proc/{thread}/cmdline")).is_ok_and(|line| line.contains("--bundle")) {
             ptrace(libc::PTRACE_SETOPTIONS, thread, 0, libc::PTRACE_O_TRACESYSGOOD as usize);
@@ -279,12 +281,12 @@ impl Follower {
     }
 }
 
-/// Runs a command and follows these processes, and the shims that they make, meanwhile. The one that is to be struck is killed
-/// before the step of that number.
+/// Runs `command` while tracing `processes` and any shims that they spawn. If `strike` is set, that component is killed
+/// before the step with that number.
 pub fn follow(mut command: Command, processes: &[(Who, i32)], strike: Option<(Who, u64)>) -> Followed {
     let (ended, seized) = (AtomicBool::new(false), Barrier::new(2));
     std::thread::scope(|scope| {
-        // On a thread of its own, which lets go of all when it ends; that reaps nothing.
+        // Trace on a dedicated thread. When it exits, all tracees are detached without being reaped.
         let follower = scope.spawn(|| {
             let mut follower = Follower { threads: BTreeMap::new(), steps: Steps::new(), strike, struck: None };
             processes.iter().for_each(|(who, process)| follower.seize(*who, *process));

@@ -1,4 +1,4 @@
-//! Volumes, binds, tmpfs.
+//! Basic tests for volumes, bind mounts and tmpfs mounts.
 
 use crate::support::Node;
 

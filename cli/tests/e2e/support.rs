@@ -1,4 +1,4 @@
-//! A node for a test: directories, a network namespace and a daemon of its own, all gone at the end.
+//! A single-node test fixture with a dedicated directory, network namespace and daemon. All are removed on drop.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// How long anything may take before a test gives up.
+/// Timeout for any wait in a test.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node that lives as long as this value.
+/// A test node. Dropping it resets the node and removes its files.
 pub struct Node {
     dir: TempDir,
     daemon: Option<Child>,
@@ -23,19 +23,19 @@ pub struct Node {
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 
 impl Node {
-    /// Makes a network namespace that stands for a host, and starts a daemon on it.
+    /// Creates a network namespace that simulates a host, and starts a daemon in it.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// As [`start`](Self::start), with further arguments of the daemon.
+    /// Like [`start`](Self::start), with extra daemon arguments.
     pub fn start_with(args: &[&str]) -> Self {
         let mut node = Self::prepare(args);
         node.start_daemon();
         node
     }
 
-    /// As [`start`](Self::start), with the image `orca/demo`.
+    /// Like [`start`](Self::start), with the `orca/demo` image available.
     pub fn start_with_demo() -> Self {
         let mut node = Self::prepare(&[]);
         node.add_env("ORCA_NO_DEMO_IMAGE", "false");
@@ -43,7 +43,7 @@ impl Node {
         node
     }
 
-    /// A host without a daemon.
+    /// Creates the host without starting a daemon.
     pub fn prepare(args: &[&str]) -> Self {
         let prefix = format!("orca-t{}-{}-", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
@@ -59,29 +59,29 @@ impl Node {
         node
     }
 
-    /// Further arguments of the daemon, before it is started.
+    /// Adds daemon arguments. Call this before the daemon starts.
     pub fn add_args(&mut self, args: &[&str]) {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
     }
 
-    /// A variable of the daemon's environment, before it is started.
+    /// Adds a variable to the daemon's environment. Call this before the daemon starts.
     pub fn add_env(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
-    /// The file that names the host's network namespace.
+    /// Returns the path of the host's network namespace file.
     pub fn host(&self) -> PathBuf {
         self.dir.path().join("host")
     }
 
-    /// A directory for the test's own files.
+    /// Returns the directory for the test's files, creating it if needed.
     pub fn files(&self) -> PathBuf {
         let path = self.dir.path().join("files");
         std::fs::create_dir_all(&path).unwrap();
         path
     }
 
-    /// Writes a file into that directory and tells its path.
+    /// Writes a file under [`files`](Self::files) and returns its path.
     pub fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.files().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -89,17 +89,17 @@ impl Node {
         path
     }
 
-    /// The daemon's data directory.
+    /// Returns the daemon's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// Gives the node a disk of its own for its data: a tmpfs of this size. Before the daemon is started.
+    /// Mounts a tmpfs of `size` as the data directory. Call this before the daemon starts.
     pub fn mount_disk(&mut self, size: &str) {
         self.mount_disk_of("tmpfs", &format!("size={size}"));
     }
 
-    /// The same with another file system in memory.
+    /// Like [`mount_disk`](Self::mount_disk), with any in-memory file system type and mount options.
     pub fn mount_disk_of(&mut self, kind: &str, options: &str) {
         std::fs::create_dir_all(self.data_dir()).unwrap();
         let disk = self.data_dir().display().to_string();
@@ -108,12 +108,12 @@ impl Node {
         self.has_disk = true;
     }
 
-    /// Everything of the node is below it.
+    /// Returns the directory that contains all of the node's files.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// What names of the node's cgroups and devices have in them.
+    /// Returns the node key that appears in the names of the node's cgroups and network interfaces.
     pub fn key(&self) -> String {
         let text = std::fs::read_to_string(self.data_dir().join("node.json")).unwrap();
         let document: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -121,24 +121,23 @@ impl Node {
         net::plan::NodeKey::of(id).as_str().to_owned()
     }
 
-    /// The daemon's process.
     pub fn daemon_pid(&self) -> i32 {
         self.daemon.as_ref().unwrap().id().try_into().unwrap()
     }
 
-    /// Resets the node and waits for the daemon's end.
+    /// Runs `orca system reset` and waits for the daemon to exit.
     pub fn reset(&mut self) {
         self.ok(&["system", "reset", "--force"]);
         let ended = self.daemon.take().unwrap().wait().unwrap();
         assert!(ended.success(), "{}", self.daemon_log());
     }
 
-    /// The daemon's sockets and namespaces.
+    /// Returns the directory of the daemon's sockets and namespace files.
     pub fn run_dir(&self) -> PathBuf {
         self.dir.path().join("run")
     }
 
-    /// Starts the daemon and waits until it answers.
+    /// Starts the daemon and waits until it responds.
     pub fn start_daemon(&mut self) {
         let log = File::options().create(true).append(true).open(self.dir.path().join("daemon.log")).unwrap();
         let daemon = self
@@ -148,7 +147,7 @@ impl Node {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
-            // The program as it is built for tests takes seconds to become an image.
+            // Skip the demo image, which takes seconds to create from a test build of the binary.
             .env("ORCA_NO_DEMO_IMAGE", "true")
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
@@ -160,40 +159,40 @@ impl Node {
         self.wait_for("the daemon answers", || self.orca(&["ps"]).status.success());
     }
 
-    /// Ends the daemon as a crash would.
+    /// Kills the daemon with SIGKILL to simulate a crash.
     pub fn kill_daemon(&mut self) {
         let mut daemon = self.daemon.take().unwrap();
         daemon.kill().unwrap();
         daemon.wait().unwrap();
     }
 
-    /// The daemon's own log, for a failing test's message.
+    /// Returns the last 60 lines of the daemon's log, for assertion messages.
     pub fn daemon_log(&self) -> String {
         let text = std::fs::read_to_string(self.dir.path().join("daemon.log")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(60)..].join("\n")
     }
 
-    /// A command on the host's network.
+    /// Returns a command that runs `program` in the host's network namespace.
     pub fn host_command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.host().display())).arg("--").arg(program);
         command
     }
 
-    /// Runs a program on the host's network; it must succeed.
+    /// Runs a program in the host's network namespace, asserts that it succeeds, and returns its stdout.
     pub fn in_host(&self, args: &[&str]) -> String {
         let output = self.host_command(args[0]).args(&args[1..]).stdin(Stdio::null()).output().unwrap();
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Where the daemon answers.
+    /// Returns the address of the daemon's socket.
     pub fn address(&self) -> String {
         format!("unix://{}", self.run_dir().join("orca.sock").display())
     }
 
-    /// `orca` with these arguments, to be run by the test itself.
+    /// Returns an `orca` command for this node's daemon, for the caller to spawn.
     pub fn orca_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_orca"));
         command
@@ -205,12 +204,12 @@ impl Node {
         command
     }
 
-    /// Runs `orca`.
+    /// Runs `orca` and returns its output, whatever the exit code.
     pub fn orca(&self, args: &[&str]) -> Output {
         self.orca_command(args).output().unwrap()
     }
 
-    /// Runs `orca`, which must succeed; what it printed.
+    /// Runs `orca`, asserts that it succeeds, and returns its stdout.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.orca(args);
         assert!(
@@ -224,7 +223,7 @@ impl Node {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs `orca`, which must end with this code; what it printed on standard error.
+    /// Runs `orca`, asserts that it exits with `code`, and returns its stderr.
     pub fn fails(&self, code: i32, args: &[&str]) -> String {
         let output = self.orca(args);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -232,14 +231,14 @@ impl Node {
         error
     }
 
-    /// Asks a page from the host; `None` when nobody answers.
+    /// Fetches `url` from the host's network namespace. Returns `None` if the request fails.
     pub fn get(&self, url: &str) -> Option<String> {
         let output =
             self.host_command("curl").args(["-fsS", "--max-time", "5", url]).stdin(Stdio::null()).output().unwrap();
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Waits until something is so.
+    /// Polls until `done` returns `true`. Panics with the description `what` after [`PATIENCE`].
     pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) {
         let begin = Instant::now();
         while !done() {
@@ -279,7 +278,7 @@ impl Drop for Node {
             let _ = Command::new("umount").arg("-l").arg(self.data_dir()).status();
         }
         let _ = net::netlink::netns::remove(&self.host());
-        // A daemon that the test left dead has not unmounted what it had.
+        // If the test left the daemon dead, its mounts are still there.
         let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let below = format!("{}/", self.dir.path().display());
         for point in table.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.starts_with(&below)) {
@@ -288,7 +287,7 @@ impl Drop for Node {
     }
 }
 
-/// A root file system of static busybox with its applets.
+/// Writes a root file system archive with static busybox and its applets to `dir`, and returns its path.
 pub fn busybox(dir: &Path) -> PathBuf {
     let tar = dir.join("busybox.tar");
     let script = r#"

@@ -1,4 +1,4 @@
-//! The syslog driver over UDP, TCP and TLS, to servers of the test's own on the node's host.
+//! Tests for the syslog log driver over UDP, TCP and TLS, against test servers on the node's host.
 
 use std::io::Read;
 use std::net::{TcpListener, UdpSocket};
@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig, ServerConnection, Stream
 
 use crate::support::{Node, PATIENCE};
 
-/// Writes `NAME.pem` and `NAME.key` of a certificate for localhost, and `ca.pem` of who vouches for it.
+/// Writes a CA certificate (`ca.pem`), and server and client certificates for localhost (`NAME.pem`, `NAME.key`).
 fn certificates(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -29,7 +29,8 @@ fn certificates(dir: &Path) {
     }
 }
 
-/// Tells what each connection brought, or why it was refused; demands a certificate of those clients whom it trusts.
+/// Starts a TLS server that requires a trusted client certificate. Returns its port, and a channel that yields each
+/// connection's data or error.
 fn server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, String>>) {
     let chain = vec![CertificateDer::from_pem_file(dir.join("server.pem")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).unwrap();
@@ -69,7 +70,7 @@ fn run(node: &Node, options: &[String], script: &str) -> std::process::Output {
 
 const CLIENT: [&str; 2] = ["syslog-tls-cert=DIR/client.pem", "syslog-tls-key=DIR/client.key"];
 
-/// The same without certificates, by datagrams and by a connection.
+/// Checks logging without TLS, over UDP and TCP.
 fn plain(node: &Node) {
     let open = || Ok((UdpSocket::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap()));
     let (datagrams, listener) = net::netlink::netns::within(&node.host(), open).unwrap();
@@ -109,7 +110,7 @@ fn lines_reach_every_kind_of_server() {
     assert!(text.contains(": line 1\n") && text.contains(": line 3\n"), "{}", &text[..200]);
     assert_eq!(text.matches('x').count(), 300_000);
 
-    // RFC 5425 counts the bytes of each message.
+    // RFC 5425 prefixes each message with its length in bytes.
     let counted = [&trusting[..], &["syslog-format=rfc5424"]].concat();
     run(&node, &options(port, &dir, &counted), "echo one; echo two");
     let text = lines.recv().unwrap().unwrap();
@@ -118,7 +119,7 @@ fn lines_reach_every_kind_of_server() {
     assert!(first.starts_with("<30>1 20") && first.ends_with(" - one"), "{first}");
     assert!(second.ends_with(" - two") && !text.contains('\n'), "{second}");
 
-    // Whom the container does not trust, unless it is told not to look, and who is not trusted.
+    // An untrusted server is rejected unless verification is skipped. A client without a certificate is rejected too.
     run(&node, &options(port, &dir, &CLIENT), "echo lost");
     let refusal = lines.recv().unwrap().unwrap_err();
     assert!(refusal.contains("UnknownCA") || refusal.contains("certificate"), "{refusal}");

@@ -1,4 +1,4 @@
-//! A daemon that answers commands of other machines, over TCP with mutual TLS.
+//! Tests for remote access to the daemon over TCP with mutual TLS.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use crate::support::Node;
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// How a certificate is made.
+/// The parameters of a test certificate.
 struct Wanted<'a> {
     name: &'a str,
     expired: bool,
@@ -25,7 +25,7 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// A directory with ca.pem, cert.pem and key.pem.
+    /// Issues a certificate, writes `cert.pem`, `key.pem` and the `ca.pem` of `trusted` to `dir`, and returns `dir`.
     fn issue(&self, dir: &Path, trusted: &Authority, wanted: Wanted<'_>) -> PathBuf {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec![wanted.name.to_owned()]).unwrap();
@@ -45,7 +45,7 @@ impl Authority {
 
 const FINE: Wanted<'static> = Wanted { name: "127.0.0.1", expired: false };
 
-/// The flags of a daemon, or of a command, for such a directory.
+/// Returns the daemon or client TLS flags for a certificate directory.
 fn flags(dir: &Path) -> Vec<String> {
     let file = |flag: &str, name: &str| format!("{flag}={}", dir.join(name).display());
     vec![
@@ -56,7 +56,7 @@ fn flags(dir: &Path) -> Vec<String> {
     ]
 }
 
-/// `orca` on the node's host, so that it reaches the daemon's port.
+/// Runs `orca` in the node's network namespace, where the daemon's port is reachable.
 fn orca(node: &Node, env: &[(&str, &str)], args: &[&str]) -> (Option<i32>, String) {
     let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
     command.env_remove("ORCA_HOST").env("ORCA_CONFIG", node.files().join("config")).args(args).stdin(Stdio::null());
@@ -79,7 +79,7 @@ fn certificates_of_both_sides_are_demanded() {
     node.start_daemon();
     let node = node.with_busybox();
 
-    // By environment, in Docker's words and in Orca's.
+    // Configure the client through Docker's environment variables, and through Orca's.
     let path = client.to_str().unwrap();
     for name in ["DOCKER", "ORCA"] {
         let (host, verify, certs) = (format!("{name}_HOST"), format!("{name}_TLS_VERIFY"), format!("{name}_CERT_PATH"));
@@ -87,13 +87,13 @@ fn certificates_of_both_sides_are_demanded() {
         let (code, text) = orca(&node, &env, &["run", "--rm", "busybox", "echo", "over-tls"]);
         assert_eq!((code, text.as_str()), (Some(0), "over-tls\n"), "{name}");
     }
-    // The journal has the name in the certificate.
+    // The audit log records the common name of the client certificate.
     let env = [("ORCA_HOST", "tcp://127.0.0.1:2376"), ("ORCA_TLS_VERIFY", "1"), ("ORCA_CERT_PATH", path)];
     let note = node.file("note", "x");
     let (code, text) = orca(&node, &env, &["config", "create", "note", note.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(node.ok(&["system", "audit", "--filter", "name=note", "--format", "{{.By}}"]), "ci\n");
-    // By flags.
+    // Configure the client through flags.
     let by_flags = |dir: &Path, host: &str| {
         let flags = flags(dir);
         let mut args: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -101,7 +101,7 @@ fn certificates_of_both_sides_are_demanded() {
         orca(&node, &[], &args)
     };
     assert_eq!(by_flags(&client, "tcp://127.0.0.1").0, Some(0));
-    // By context, which also travels.
+    // Configure the client through a context, which can be exported and imported.
     let endpoint = format!("host=tcp://127.0.0.1:2376,ca={path}/ca.pem,cert={path}/cert.pem,key={path}/key.pem");
     let ok = |args: &[&str]| {
         let (code, text) = orca(&node, &[], args);
@@ -123,7 +123,7 @@ fn certificates_of_both_sides_are_demanded() {
         assert_eq!(mode & 0o077, 0, "{path:?} has a key");
     }
 
-    // Each failure says what it is.
+    // Each kind of failure has its own error message.
     let refused = |dir: &Path, host: &str, words: &str| {
         let (code, text) = by_flags(dir, host);
         assert!(code == Some(1) && text.contains(words) && text.contains("127.0.0"), "{words}: {code:?} {text}");
@@ -139,7 +139,7 @@ fn certificates_of_both_sides_are_demanded() {
     let (_, text) = orca(&node, &[], &["context", "create", "bare", "--docker", "host=tcp://127.0.0.1:2376"]);
     assert!(text.contains("needs ca=FILE"), "{text}");
 
-    // Who speaks no TLS learns nothing, and harms nobody.
+    // A client without TLS gets no response and does not affect other clients.
     let plain = node.host_command("curl").args(["-s", "--max-time", "5", "http://127.0.0.1:2376/"]).output().unwrap();
     assert!(!plain.status.success() && plain.stdout.is_empty());
     assert_eq!(by_flags(&client, "tcp://127.0.0.1").0, Some(0));
@@ -170,7 +170,7 @@ fn a_daemons_own_certificate_must_be_right_too() {
         node.ok(&["system", "reset", "--force"]);
         daemon.wait().unwrap();
     }
-    // No listening without certificates.
+    // The daemon does not listen on TCP without certificates.
     for (args, words) in [
         (&["-H", "tcp://127.0.0.1:2376"][..], "whoever reaches the port would be root"),
         (&["-H", "unix:///x.sock"], "orca.sock in --run-dir"),

@@ -1,4 +1,4 @@
-//! Requests while tasks come and go: none is lost.
+//! Tests that no request is lost while tasks start and stop.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -9,7 +9,8 @@ use crate::cluster::{places, start, with_busybox};
 use crate::hosts::{Cluster, Host};
 use crate::load::Load;
 
-/// Answers after a while, keeps connections, and knows nothing of ending well. The fourth of a bad release does not even begin.
+/// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. In a bad
+/// release, replica 4 fails to start.
 const SERVER: &str = r#"
 import http.server, os, socketserver, time
 if os.environ['RELEASE'] == 'bad-4': raise SystemExit(1)
@@ -25,8 +26,8 @@ class Server(http.server.ThreadingHTTPServer):
 Server(('', 80), Handler).serve_forever()
 "#;
 
-/// Says its name: to each datagram, and on a connection again and again, with pauses, until two seconds after it is told to end.
-/// It ends when all is said and nobody asks any more.
+/// Server script that sends its random name in reply to each datagram, and repeatedly on each connection until two
+/// seconds after SIGTERM. It exits when all connections are finished and no more datagrams arrive.
 const SLOW: &str = r#"
 import os, signal, socket, threading, time
 name, ends, answering, asked = os.urandom(4).hex().encode() + b'\n', threading.Event(), set(), 0
@@ -53,8 +54,8 @@ while True:
     c, _ = t.accept(); answering.add(c); threading.Thread(target=answer, args=(c,), daemon=True).start()
 "#;
 
-/// Listens to that at each address, and asks by datagrams from one port each as long as one is answered there. Prints what was heard on
-/// a line each, without what is the same as before.
+/// Client script for [`SLOW`]. For each address it reads one TCP connection to its end, and meanwhile sends datagrams
+/// from a fixed port. It prints one line of replies per connection or socket, without consecutive duplicates.
 const LISTENER: &str = r#"
 import socket, sys, threading, time
 heard, over = {}, threading.Event()
@@ -87,7 +88,8 @@ for t in askers: t.join()
 for key in sorted(heard): print(key.split()[0], *heard[key])
 "#;
 
-/// What was begun at a task is ended there, within its grace period, whichever node it has come by.
+/// Checks that flows to a stopping task stay with that task and finish within its grace period, whichever node they
+/// entered through.
 fn what_is_long_is_heard_out(cluster: &Cluster) {
     let first = cluster.host(1);
     let options = "service create -q --name slow --update-order start-first --update-monitor 0s --stop-grace-period 40s \
@@ -110,7 +112,8 @@ fn what_is_long_is_heard_out(cluster: &Cluster) {
     first.ok(&["service", "rm", "slow"]);
 }
 
-/// A release: `web` serves once `migrate` has ended with this code, and begins with a hook.
+/// Returns the stack file for a release. `migrate` exits with `code`. `web` starts after `migrate` succeeds, and has a
+/// `post_start` hook.
 fn stack(release: &str, code: u8) -> String {
     let server = serde_json::to_string(SERVER).unwrap();
     format!(
@@ -153,7 +156,7 @@ fn deploy(host: &Host, text: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// The release of each container of the web that runs.
+/// Returns the release of each running `web` container.
 fn releases(cluster: &Cluster) -> Vec<String> {
     let on = |host: &Host| {
         let ids = host.ok(&["ps", "-q", "--filter", "name=shop_web"]);
@@ -165,7 +168,7 @@ fn releases(cluster: &Cluster) -> Vec<String> {
     cluster.hosts.iter().flat_map(on).collect()
 }
 
-/// Connects to an address and listens; says how that ended.
+/// Script that connects to an address, waits for data, and prints how the connection ended.
 const WAIT: &str = "
 import socket, sys
 s = socket.create_connection((sys.argv[1], 80), 30); print('ready', flush=True)
@@ -173,7 +176,7 @@ try: print(s.recv(1))
 except OSError as e: print(type(e).__name__)
 ";
 
-/// A task's connection to the one on another host, at its own address, on which nobody says anything.
+/// Opens an idle connection from a task to the task on host `other`, using that task's own address.
 fn wait_for(cluster: &Cluster, other: usize) -> Child {
     let on = |host: &Host| host.ok(&["ps", "-q", "--filter", "name=shop_web"]).lines().next().map(str::to_owned);
     let there = cluster.host(other);
@@ -187,7 +190,7 @@ fn wait_for(cluster: &Cluster, other: usize) -> Child {
     client
 }
 
-/// Clients outside that ask for port 8080 of these hosts.
+/// Starts external clients that send requests to port 8080 on `hosts`.
 pub fn load(cluster: &Cluster, hosts: &[usize]) -> Load {
     let target = |number: &usize| SocketAddr::new(cluster.host(*number).address().parse().unwrap(), 8080);
     Load::start(cluster.outside_network(), hosts.iter().map(target).collect())
@@ -206,7 +209,7 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     let begin = Instant::now();
     let did = |what: &str| eprintln!("{what} after {:?}", begin.elapsed());
 
-    // A migration that fails keeps the release from beginning; one that passes lets it begin.
+    // A failing migration blocks the release. A successful one lets it proceed.
     let (code, told) = deploy(first, &stack("two", 3));
     assert_eq!(code, Some(3), "{told}");
     assert_eq!(releases(&cluster), ["one"; 4]);
@@ -218,7 +221,7 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     first.ok(&["service", "rollback", "-q", "shop_web"]);
     cluster.wait_for("the newer ones end", || releases(&cluster) == ["one"; 4]);
     did("it is taken back");
-    // Managers take back one that fails half way, when there are tasks of both.
+    // The managers roll back an update that fails halfway, while tasks of both releases are running.
     let bad = ["--update-failure-action", "rollback", "--env-add", "RELEASE=bad-{{.Task.Slot}}", "shop_web"];
     let output = first.orca(&[&["service", "update", "-q"], &bad[..]].concat());
     assert_eq!(output.status.code(), Some(123), "{}", String::from_utf8_lossy(&output.stderr));
@@ -238,7 +241,8 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     let tally = clients.end();
     assert!(tally.lost.is_empty(), "{:?}", tally.lost);
 
-    // A node without power takes along what it was answering. Who comes then is led elsewhere as soon as that is known.
+    // A node that loses power drops the requests it was serving. New requests go to other nodes as soon as the failure
+    // is detected.
     first.ok(&["service", "update", "-q", "--force", "shop_web"]);
     assert!(places(first).contains(&"host3".to_owned()));
     let waits = wait_for(&cluster, 3);
@@ -252,7 +256,7 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     let tally = clients.end();
     let new: Vec<_> = tally.lost.iter().filter(|lost| lost.connected.is_none_or(|at| at > cut)).collect();
     assert!(new.is_empty(), "{new:?}");
-    // Nobody waits on for what the lost node would have said: connections to it end as soon as others have taken over.
+    // Clients do not keep waiting for the lost node. Connections to it are reset as soon as its tasks are rescheduled.
     assert!(tally.silence < known + Duration::from_secs(5), "{:?}, known after {known:?}", tally.silence);
     let end = waits.wait_with_output().unwrap().stdout;
     assert_eq!(String::from_utf8_lossy(&end), "ConnectionResetError\n", "at a task's own address, too");

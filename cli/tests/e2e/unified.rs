@@ -1,6 +1,7 @@
-//! cgroup v2 and AppArmor, which most machines have today and which the machine that runs the tests may not, and a clock that may be
-//! set: the binary runs in a User-Mode Linux (Debian's `user-mode-linux`), a kernel that is a process, on the host's file system
-//! read-only.
+//! Tests for cgroup v2, AppArmor and clock changes. Most machines have the first two, but the test machine may not.
+//!
+//! The binary therefore runs in User-Mode Linux (Debian's `user-mode-linux`), a kernel that runs as a process, with the
+//! host's file system mounted read-only.
 
 use crate::kernel;
 
@@ -8,7 +9,7 @@ use crate::kernel;
 fn containers_on_cgroup_v2() {
     let scripts = [("init.sh", include_str!("unified/init.sh")), ("clock.sh", include_str!("unified/clock.sh"))];
     let dir = kernel::files("uml", &scripts);
-    // A manager whose clock is right, for one whose clock is not.
+    // Start a manager with a correct clock as a peer for the guest, whose clock is changed.
     let cluster = crate::cluster::start(1);
     let first = cluster.host(1);
     first.ok(&["swarm", "init", "--advertise-addr", "10.77.0.1", "--cert-expiry", "36h"]);
@@ -27,7 +28,8 @@ fn containers_on_cgroup_v2() {
     let holds = |name: &str, text: &str| seen.holds(name, &[text]);
 
     assert_eq!(lines("controllers"), ["cpu io memory pids"], "{whole}");
-    // Its own cgroup is the root that it sees; swap on v2 is counted without memory; 512 shares of 1024 are a weight of 59.
+    // The container sees its own cgroup as the root. On v2, the swap limit excludes memory. 512 of 1024 CPU shares map
+    // to a weight of 59.
     let (memory, low, swap) = ((64 << 20).to_string(), (32 << 20).to_string(), (64 << 20).to_string());
     assert_eq!(lines("limits"), ["0::/", &memory, &low, &swap, "50000 100000", "59", "33"], "{whole}");
     holds("cgroup-is-read-only", "refused");
@@ -78,14 +80,15 @@ fn containers_on_cgroup_v2() {
     assert_eq!(process(), steady, "a leader whose clock is ahead has restarted a container: {whole}");
 }
 
-/// A day ahead and back, which nothing that runs, and nothing that is done then or later, is to notice.
+/// Checks the results of setting the clock one day ahead and back. Neither running containers nor current or later
+/// operations may be affected.
 fn a_clock_was_set(seen: &kernel::Seen) {
     let all = |name: &str, lines: &[&str]| assert_eq!(seen.lines(name), lines, "{name}: {seen}");
-    // A job, and a release that fails while it is watched: it goes back.
+    // With the clock ahead: a job succeeds, and a release that fails during monitoring is rolled back.
     all("clock-ahead", &["code 0", "code 123"]);
-    // A job that fails, and a release.
+    // With the clock set back: a job fails, and a release succeeds.
     all("clock-back", &["code 7", "code 0"]);
-    // One container has begun once, and the other as often as its policy lets it.
+    // One container has started once, and the other as often as its restart policy allows.
     let same = seen.lines("clock-same");
     assert_eq!((&same[..4], same.last()), (&["begun"; 4][..], Some(&"tick")), "{seen}");
     assert!(same.len() == 6 && same[4].starts_with("Up ") && same[4].ends_with("(healthy)"), "{seen}");
@@ -93,7 +96,7 @@ fn a_clock_was_set(seen: &kernel::Seen) {
     let (apart, renewals) = apart.rsplit_once(", ").unwrap();
     assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{seen}");
     assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed all the time: {seen}");
-    // What either leader has taken is there, and each node has had one task, which still runs.
+    // The writes accepted by both leaders are present, and each node still runs its original task.
     let labels = r#"{"before":"yes","follows":"yes","leads":"yes"}"#;
     all("clock-kept", &[labels, "Running", "Running", "same-process"]);
 }

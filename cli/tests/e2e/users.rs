@@ -1,14 +1,14 @@
-//! Containers whose users are not the host's: `--userns-remap`.
+//! Tests for `--userns-remap`, which runs containers in a user namespace.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use crate::support::Node;
 
-/// Ids that are nobody's on this machine.
+/// The start of a range of IDs that are unused on this machine.
 const FIRST: u32 = 1_900_000_000;
 
-/// User databases of a node's own: `alice` has ids, `bob` has none.
+/// Writes user databases for the node and returns their directory. `alice` has subordinate IDs and `bob` has none.
 fn databases(node: &Node) -> PathBuf {
     node.file("etc/passwd", "root:x:0:0::/:\nalice:x:1000:1000::/:\nbob:x:1001:1001::/:\n");
     node.file("etc/group", "root:x:0:\nalice:x:1000:\nbob:x:1001:\n");
@@ -17,7 +17,7 @@ fn databases(node: &Node) -> PathBuf {
     node.files().join("etc")
 }
 
-/// A node whose containers have the ids of this user.
+/// Starts a node that remaps containers to the subordinate IDs of `user`.
 fn remapped(user: &str, args: &[&str]) -> Node {
     let mut node = Node::prepare(args);
     let etc = databases(&node);
@@ -44,7 +44,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     assert!(reserved.ends_with(&format!("\ndockremap:{first}:65536\n")), "beyond those of others: {reserved}");
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
 
-    // Who it is, inside and outside.
+    // Check the container's identity from inside and from the host.
     let map = run(&["busybox", "cat", "/proc/self/uid_map", "/proc/self/gid_map"]);
     let fields: Vec<String> = map.split_whitespace().map(str::to_owned).collect();
     let range = ["0".to_owned(), first.to_string(), "65536".to_owned()];
@@ -53,7 +53,8 @@ fn a_containers_root_is_nobody_on_the_host() {
     let pid = node.ok(&["inspect", "-f", "{{.State.Pid}}", "web"]);
     assert_eq!(owner(Path::new(&format!("/proc/{}", pid.trim()))), (first, first), "the process on the host");
 
-    // Layers, volumes and Orca's own files belong to the container's users; on disk all have the container's ids.
+    // Layers, volumes and Orca's generated files belong to the container's users. On disk they all have the container's
+    // IDs.
     let inside = |path: &str| node.ok(&["exec", "web", "stat", "-c", "%u:%g", path]);
     for path in ["/", "/bin/busybox", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/fresh", "/dev", "/dev/pts"] {
         assert_eq!(inside(path), "0:0\n", "{path}");
@@ -78,7 +79,7 @@ fn a_containers_root_is_nobody_on_the_host() {
         "any container sees them so"
     );
 
-    // Parts of volumes too; what is a path of the host under another name is the host's.
+    // Volume subpaths are mapped too. A volume that is a bind of a host path keeps the host's owners.
     let part = "type=volume,src=fresh,dst=/part,volume-subpath=sub";
     node.ok(&["exec", "web", "mkdir", "/fresh/sub"]);
     assert_eq!(run(&["--mount", part, "busybox", "sh", "-c", "touch /part/x; stat -c %u /part"]), "0\n");
@@ -89,7 +90,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     node.ok(&["volume", "create", "-o", "type=none", "-o", "o=bind", "-o", &device, "hosts"]);
     node.fails(1, &["run", "--rm", "-v", "hosts:/hosts", "busybox", "touch", "/hosts/x"]);
 
-    // Changes, copies in and out, images made of it.
+    // `diff`, `cp` in both directions, and `commit`.
     let changes = node.ok(&["diff", "web"]);
     assert!(changes.contains("A /made") && changes.contains("C /etc/passwd"), "{changes}");
     let file = node.file("in", "copied");
@@ -100,7 +101,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     node.ok(&["commit", "web", "committed"]);
     assert_eq!(run(&["--userns=host", "committed", "stat", "-c", "%u:%g", "/made", "/copied"]), "1000:2000\n0:0\n");
 
-    // The network, the name, the kernel's parameters, terminals, devices are its own.
+    // The container still controls its own network, sysctls, terminals and devices.
     run(&["--cap-add=NET_ADMIN", "busybox", "ip", "link", "set", "lo", "mtu", "1400"]);
     assert_eq!(run(&["--sysctl", "net.ipv4.ip_forward=1", "busybox", "cat", "/proc/sys/net/ipv4/ip_forward"]), "1\n");
     assert_eq!(run(&["--sysctl", "kernel.msgmax=1000", "busybox", "cat", "/proc/sys/kernel/msgmax"]), "1000\n");
@@ -121,7 +122,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     run(&["-w", "/not/yet/there", "busybox", "sh", "-c", "test $(stat -c %u .) = 0 && touch x"]);
     run(&["--read-only", "--tmpfs", "/scratch", "busybox", "sh", "-c", "touch /scratch/x && ! touch /x"]);
 
-    // Binds are the host's, as in Docker: what its root owns, the container's root has no hand in.
+    // As in Docker, bind mounts keep the host's owners, so the container's root cannot access files of the host's root.
     let dir = node.files().join("bind");
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join("secret"), "s").unwrap();
@@ -132,7 +133,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     assert_eq!(run(&["-v", &bind, "-u", "5", "busybox", "sh", "-c", "echo mine > /bind/own; stat -c %u /bind"]), "5\n");
     assert_eq!(owner(&dir.join("own")).0, first + 5);
 
-    // A container goes on when the daemon is killed, and what sharing needs is still known.
+    // A container survives a daemon kill, and its namespaces can still be shared afterwards.
     node.kill_daemon();
     node.start_daemon();
     assert_eq!(node.ok(&["exec", "web", "id", "-u"]), "0\n");
@@ -152,11 +153,11 @@ fn a_containers_root_is_nobody_on_the_host() {
     node.ok(&["start", "web"]);
     assert_eq!(node.ok(&["exec", "web", "stat", "-c", "%u:%g", "/while-stopped"]), "0:0\n");
 
-    // What is the host's stays the host's, also beside runtimes that give their standard input away.
+    // The host's devices keep their owners, even with runtimes that chown their standard input.
     node.ok(&["run", "--rm", "--runtime", "runc", "busybox", "true"]);
     assert_eq!((owner(Path::new("/dev/null")), owner(Path::new("/dev/zero"))), ((0, 0), (0, 0)));
 
-    // Nothing stays.
+    // Nothing is left behind.
     node.ok(&["rm", "-f", "-v", "web"]);
     for dir in ["userns", "netns"] {
         assert_eq!(std::fs::read_dir(node.run_dir().join(dir)).unwrap().count(), 0, "{dir}");
@@ -192,14 +193,14 @@ fn what_other_users_rule_out_is_refused_and_the_hosts_are_there_on_demand() {
     assert!(info.contains("name=userns") && info.contains("name=seccomp,profile=builtin"), "{info}");
     assert_eq!(info.contains("name=apparmor"), Path::new("/sys/kernel/security/apparmor").exists());
 
-    // Binds with the host's owners, because the node is told so.
+    // With `--idmap-binds`, IDs in a bind mount are the same inside the container and on the host.
     let dir = node.files().join("mine");
     std::fs::create_dir(&dir).unwrap();
     let mine = format!("{}:/mine", dir.display());
     node.ok(&["run", "--rm", "-v", &mine, "busybox", "sh", "-c", "touch /mine/root && chown 7 /mine/root"]);
     assert_eq!(owner(&dir.join("root")), (7, 0));
 
-    // Compose: secrets and configs have the owners that they are given, and a service may have the host's users.
+    // In Compose, secrets and configs get their configured owners, and a service can set `userns_mode: host`.
     let secret = node.file("secret.txt", "hush");
     let compose = format!(
         "name: p\nservices:\n  a:\n    image: busybox\n    command: sleep 1000\n    healthcheck: {{test: ['CMD', 'test', '-r', \
@@ -237,7 +238,7 @@ fn a_daemon_without_ids_to_give_says_what_is_missing() {
     };
     assert!(daemon(&node, "carol").contains("/etc/passwd has no user carol"));
     assert!(daemon(&node, "bob").contains("/etc/subuid has no ids for bob: add a line bob:100000:65536"));
-    // A file system that has no idmapped mounts.
+    // A file system that does not support idmapped mounts.
     node.mount_disk_of("ramfs", "mode=755");
     let error = daemon(&node, "alice");
     assert!(error.contains("cannot be shown to other users"), "{error}");

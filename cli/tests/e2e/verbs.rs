@@ -1,4 +1,4 @@
-//! What is done to containers that run.
+//! Tests for commands that operate on running containers.
 
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ fn a_new_name_is_known_everywhere() {
     assert_eq!(node.ok(&["rename", "old", "new"]), "");
     node.ok(&["exec", "peer", "nslookup", "new"]);
     node.fails(1, &["exec", "peer", "nslookup", "old"]);
-    // A shell knows it, too.
+    // Shell completion offers the new name too.
     let script = r#"source <(orca completion bash); COMP_WORDBREAKS=$' \t\n:='
         for COMP_LINE in "orca exec -it n" "orca rm new " "orca run --rm busybox:l"; do
             COMP_POINT=${#COMP_LINE}; _orca; echo "${COMPREPLY[@]}"; done"#;
@@ -111,7 +111,8 @@ fn ends_are_as_asked_for() {
     };
     for (name, signal) in [("an", "SIGUSR1"), ("by", "1"), ("cu", "usr2")] {
         run(name, &[]);
-        // A machine that stands still for ten seconds must not look like a container that does not end.
+        // Use a long timeout, so that a ten-second stall of the machine is not mistaken for a container that ignores
+        // the signal.
         node.ok(&["stop", "-t", "100", "-s", signal, name]);
     }
     assert_eq!(node.ok(&["wait", "an", "by", "cu"]), "10\n1\n12\n");
@@ -176,7 +177,7 @@ fn further_processes_are_confined_as_the_first_is() {
         &["--security-opt", "no-new-privileges", "--ulimit", "nofile=123:456", "--ulimit", "core=0"];
     for (number, extra) in [&[][..], confined, &["--privileged"], &["--cap-drop", "ALL"]].iter().enumerate() {
         let name = format!("c{number}");
-        // Written whole before it has its name.
+        // Write to a temporary file and rename it, so that the file is never read half-written.
         let command = format!("({shows}) > /tmp/part; mv /tmp/part /tmp/first; sleep 1000");
         let args = [&["run", "-d", "--name", &name], *extra, &["busybox", "sh", "-c", &command]].concat();
         node.ok(&args);

@@ -1,5 +1,7 @@
-//! What the kernels of most hosts have and the one that runs the tests may not: the binary runs in virtual machines with Debian's
-//! kernel (`scripts/kernel`), emulated where there is no KVM.
+//! Tests for kernel features that most hosts have but the test machine may lack.
+//!
+//! The binary runs in virtual machines with Debian's kernel (`scripts/kernel`), which are emulated if KVM is
+//! unavailable.
 
 use crate::kernel;
 
@@ -27,7 +29,7 @@ fn a_node_with_apparmor_and_every_kind_of_device() {
     seen.holds("macvlan", &[passwd]);
     seen.holds("ipvlan", &["ipvlan  mode l2", "ipvlan  mode l3"]);
     assert_eq!(seen.section("ipvlan").matches(passwd).count(), 2, "{seen}");
-    // Containers have the link address of the parent, and say so.
+    // ipvlan containers have the parent interface's MAC address, and report it.
     let after = |prefix: &str| {
         seen.lines("ipvlan").into_iter().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>()
     };

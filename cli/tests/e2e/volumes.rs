@@ -1,11 +1,11 @@
-//! Volumes and mounts in all their kinds.
+//! Tests for all volume and mount types and their options.
 
 use std::fs;
 
 use crate::attach::Session;
 use crate::support::Node;
 
-/// Whether something is mounted at a path of the node's.
+/// Returns whether `path`, relative to the node's data directory, is a mount point.
 fn is_mounted(node: &Node, path: &str) -> bool {
     let point = node.data_dir().join(path);
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap();
@@ -26,7 +26,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     assert_eq!(node.ok(&["exec", "two", "cat", "/f/x"]), "here\n");
     node.ok(&["rm", "-f", "one"]);
     assert!(mounted(&node), "while another uses it");
-    // Whatever happens to the daemon, the last container takes it along.
+    // The volume is unmounted when its last container exits, even across daemon crashes.
     node.kill_daemon();
     node.start_daemon();
     assert_eq!(node.ok(&["exec", "two", "cat", "/f/x"]), "here\n");
@@ -82,7 +82,7 @@ fn parts_of_volumes_and_images() {
         let error = node.fails(125, &["run", "--rm", "--mount", &mount, "busybox", "true"]);
         assert!(error.contains(reason), "{error}");
     }
-    // An image of one layer, and one of two.
+    // Mount an image with one layer, and an image with two.
     node.ok(&["run", "--name", "more", "busybox", "sh", "-c", "echo second > /etc/second"]);
     node.ok(&["commit", "more", "two:1"]);
     node.ok(&["rm", "more"]);
@@ -136,7 +136,7 @@ fn mounts_of_other_containers() {
         "-c",
         "cat /anon/g; echo x > /anon/y",
     ]);
-    // The anonymous volume stays for who has taken it over.
+    // The anonymous volume is kept while a container that inherited it exists.
     node.ok(&["rm", "-v", "from"]);
     let output = node.orca(&["start", "-a", "heir"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "more\n");
@@ -144,7 +144,7 @@ fn mounts_of_other_containers() {
     node.ok(&["rm", "-v", "heir"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "data\n", "the last one takes it along");
     node.fails(125, &["run", "--rm", "--volumes-from", "nobody", "busybox", "true"]);
-    // One that never runs has what its image gives it.
+    // A volume is populated from the image even if its container never runs.
     node.ok(&["create", "--name", "assets", "-v", "assets:/var/data/", "busybox"]);
     assert_eq!(node.ok(&["run", "--rm", "-v", "assets:/a", "busybox", "cat", "/a/seed"]), "from-the-image\n");
     assert_eq!(node.ok(&["inspect", "-f", "{{(index .Mounts 0).Destination}}", "assets"]), "/var/data\n");
@@ -163,7 +163,7 @@ fn binds_and_tmpfs_with_their_options() {
     assert!(tmpfs.contains("mode=750") && tmpfs.contains("nosuid"), "{tmpfs}");
     let long = options(text(run("--mount", "type=tmpfs,target=/t,tmpfs-size=2m,readonly", "mount | grep ' /t '")));
     assert!(long.contains("size=2048k") && long.contains("ro,"), "{long}");
-    // What is mounted below a bind: seen and read-only, unless said otherwise.
+    // By default, submounts of a read-only bind are visible and read-only.
     let dir = node.files().join("dir");
     fs::create_dir(dir.join("below")).unwrap();
     let mounted = std::process::Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(dir.join("below")).status();
@@ -182,14 +182,14 @@ fn binds_and_tmpfs_with_their_options() {
     let unmounted = std::process::Command::new("umount").arg(dir.join("below")).status();
     assert!(unmounted.unwrap().success());
     assert_eq!(results, ["1\n", "1\n", "1\nwritten\n", "0\n"]);
-    // The host's devices in the place of its own, with terminals among them.
+    // A bind mount can replace `/dev`, and terminals still work.
     let made = "mkdir -p dev/pts dev/shm dev/mqueue && cp -a /dev/null /dev/ptmx dev";
     assert!(std::process::Command::new("sh").args(["-c", made]).current_dir(node.files()).status().unwrap().success());
     node.ok(&["run", "-dit", "--name", "dev", "-v", "./dev:/dev", "busybox"]);
     let session = Session::of(node.orca_command(&["exec", "-it", "dev", "sh", "-c", "ls /dev | wc -l; tty"]));
     session.wait_for("5\r\n/dev/pts/1");
     assert_eq!(session.code(), Some(0));
-    // Below a shared one each side sees the other's mounts, if the host's mount is a shared one.
+    // With `rshared`, mounts propagate in both directions. The host's mount must be shared.
     let mount =
         |args: &[&str]| assert!(std::process::Command::new("mount").args(args).arg(&dir).status().unwrap().success());
     mount(&["--bind", dir.to_str().unwrap()]);
@@ -206,7 +206,7 @@ fn binds_and_tmpfs_with_their_options() {
     assert!(table.contains("dir/below rw"), "{table}");
     node.fails(125, &["run", "--rm", "--mount", "type=bind,source=/no/such,target=/x", "busybox", "true"]);
     node.fails(125, &["run", "--rm", "-v", "data:/x", "--tmpfs", "/x", "busybox", "true"]);
-    // A label that nobody gives is said to be of no effect.
+    // A relabel option warns that it has no effect when SELinux is not active.
     let output = run("-v", &format!("{}:/b:z", dir.display()), "true");
     let warning = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success() && warning.contains("SELinux is not active"), "{warning}");

@@ -1,4 +1,4 @@
-//! `orca stats` and `orca events`.
+//! Tests for `orca stats` and `orca events`.
 
 use std::process::Stdio;
 
@@ -12,7 +12,7 @@ fn lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// What has happened since the beginning, up to now.
+/// Returns all events so far that match `filters`.
 fn events(node: &Node, filters: &[&str]) -> Vec<Value> {
     let filters = filters.iter().flat_map(|filter| ["--filter", filter]);
     let args: Vec<&str> =
@@ -109,7 +109,7 @@ fn terminals_and_images_are_told_of() {
     }
     let let_go = || actions(&node, &["event=detach", "event=exec_detach"]);
     node.wait_for("both are told", || let_go() == ["detach", "exec_detach"]);
-    // Who goes away is told of the end all the same.
+    // `exec_die` is emitted even if the client has disconnected.
     let mut gone =
         node.orca_command(&["exec", "-i", "term", "sh", "-c", "cat; exit 4"]).stdin(Stdio::piped()).spawn().unwrap();
     node.wait_for("it has begun", || !actions(&node, &["event=exec_start: sh -c cat; exit 4"]).is_empty());
@@ -128,7 +128,7 @@ fn terminals_and_images_are_told_of() {
     for verb in ["push", "rmi", "pull"] {
         node.ok(&[verb, &name]);
     }
-    // The registry's digest is a name, too.
+    // `rmi` emits two `untag` events, because the repository digest is a reference too.
     let of_images = ["import", "tag", "save", "push", "untag", "untag", "pull"];
     assert_eq!(actions(&node, &["type=image"]), of_images);
     let pulled = &events(&node, &["event=pull"])[0]["Actor"];
@@ -147,7 +147,7 @@ fn events_come_as_they_happen() {
         .stdout(std::fs::File::create(&output).unwrap())
         .spawn()
         .unwrap();
-    // One of these is heard once the listener is there.
+    // Keep starting containers, because events are received only once the listener has subscribed.
     node.wait_for("the verdict is told", || {
         node.ok(&[
             "run",

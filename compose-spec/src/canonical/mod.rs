@@ -1,4 +1,4 @@
-//! Short forms to long ones: after this stage every attribute has one shape.
+//! Expands short syntax to long syntax. After this stage, every attribute has a single form.
 
 pub mod ports;
 pub mod volume;
@@ -8,11 +8,11 @@ use crate::merge::names_form;
 use crate::node::{Map, Node, Span, Value};
 use crate::path::Path;
 
-/// Rewrites a schema-checked model. When `lenient`, short forms that don't parse stay as they are, as a variable may stand in
-/// them.
+/// Expands all short syntax in a model that has passed the schema check. If `lenient` is set, values that do not parse
+/// are left unchanged, because they may contain an uninterpolated variable.
 ///
 /// # Errors
-/// [`Error::Invalid`] for short forms that don't parse.
+/// Returns [`Error::Invalid`] for short syntax that does not parse.
 pub fn canonical(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -> Result<(), Error> {
     let root = Path::ROOT;
     let Some(top) = model.as_map_mut() else { return Ok(()) };
@@ -142,7 +142,7 @@ fn build(build: &mut Node, path: &Path, lenient: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Rewrites a short form; a lenient attempt that fails changes nothing.
+/// Applies `change` to `node`. In lenient mode, a failure leaves the node unchanged and is not an error.
 fn attempt(
     node: &mut Node,
     path: &Path,
@@ -159,7 +159,7 @@ fn attempt(
     Ok(())
 }
 
-/// `[K=V]` to `{K: V}`; a bare `default` is allowed for ssh.
+/// Converts `[K=V]` to `{K: V}`. A bare `default` is allowed for `ssh`.
 fn key_values(node: &mut Node, path: &Path, ssh: bool) -> Result<(), Error> {
     let Value::List(items) = &node.value else { return Ok(()) };
     let mut map = Map::new();
@@ -220,7 +220,7 @@ fn device(item: &mut Node, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// `external: {name: X}` is the old form of `external: true` and `name: X`.
+/// Converts the deprecated `external: {name: X}` to `external: true` and `name: X`.
 fn external(map: &mut Map, path: &Path, warnings: &mut Vec<Warning>) -> Result<(), Error> {
     let Some(external) = map.get_mut("external") else { return Ok(()) };
     let Value::Map(old) = &external.value else { return Ok(()) };
@@ -241,7 +241,7 @@ fn external(map: &mut Map, path: &Path, warnings: &mut Vec<Warning>) -> Result<(
     }
 }
 
-/// A mapping made here, at `span`.
+/// Builds a mapping whose nodes all have the position `span`.
 pub(crate) fn object<const N: usize>(span: Span, fields: [(&str, Value); N]) -> Node {
     let map = fields.into_iter().map(|(key, value)| (key.to_owned(), Node::new(value, span))).collect();
     Node::new(Value::Map(map), span)

@@ -1,4 +1,4 @@
-//! The short syntax of `ports`: `[[IP:]HOST[-RANGE]:]CONTAINER[-RANGE][/PROTOCOL]`.
+//! Parses the short syntax of `ports`: `[[IP:]HOST[-RANGE]:]CONTAINER[-RANGE][/PROTOCOL]`.
 
 use std::net::IpAddr;
 
@@ -7,20 +7,20 @@ use crate::error::Error;
 use crate::node::{Node, Value};
 use crate::path::Path;
 
-/// One container port of a short definition.
+/// One container port parsed from the short syntax.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShortPort {
     pub host_ip: String,
-    /// Empty, a port, or a range that one port is chosen from.
+    /// The host port, or a range to choose one port from. Empty if unspecified.
     pub published: String,
     pub target: u16,
     pub protocol: String,
 }
 
-/// Most ports that one range may name.
+/// Maximum number of ports in one range.
 const RANGE_LIMIT: usize = 65_536;
 
-/// Expands a short definition to one item per container port, sorted as text like Docker's.
+/// Parses the short syntax into one item per container port, sorted as strings to match Docker.
 pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
     let (address, protocol) = match spec.split_once('/') {
         Some((address, "")) => (address, "tcp"),
@@ -70,7 +70,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
     Ok(ports)
 }
 
-/// Splits `IP:HOST:CONTAINER` from the right, as an IPv6 address has colons of its own.
+/// Splits `IP:HOST:CONTAINER` from the right, because an IPv6 address contains colons.
 fn parts(address: &str) -> (&str, &str, &str) {
     match address.rsplit_once(':') {
         None => ("", "", address),
@@ -87,7 +87,7 @@ fn range(text: &str) -> Option<(u16, u16)> {
     (first <= last).then_some((first, last))
 }
 
-/// Rewrites the list `ports`.
+/// Expands every item of a `ports` list to long syntax.
 pub fn canonical(node: &mut Node, path: &Path) -> Result<(), Error> {
     let Some(items) = node.as_list_mut() else { return Ok(()) };
     let mut ports = Vec::with_capacity(items.len());

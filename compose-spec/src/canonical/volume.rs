@@ -1,4 +1,4 @@
-//! The short syntax of `volumes`: `[SOURCE:]TARGET[:OPTIONS]`.
+//! Parses the short syntax of `volumes`: `[SOURCE:]TARGET[:OPTIONS]`.
 
 use model::Propagation;
 
@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::node::{Map, Node, Value};
 use crate::path::Path;
 
-/// What a short volume says.
+/// A volume mount parsed from the short syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShortVolume {
     pub source: String,
@@ -19,7 +19,7 @@ pub struct ShortVolume {
 }
 
 impl ShortVolume {
-    /// Whether the source is a path of the host and no volume's name.
+    /// Returns whether the source is a host path rather than a volume name.
     pub fn is_bind(&self) -> bool {
         let mut chars = self.source.chars();
         match (chars.next(), chars.next()) {
@@ -31,8 +31,8 @@ impl ShortVolume {
     }
 }
 
-/// Reads the short syntax. One letter before a colon is a Windows drive and not a volume's name; options that aren't
-/// known are ignored, as Docker Compose does.
+/// Parses the short volume syntax. As in Docker Compose, a single letter before a colon is a Windows drive rather than
+/// a volume name, and unknown options are ignored.
 pub fn parse(spec: &str) -> Result<ShortVolume, String> {
     let mut volume = ShortVolume::default();
     if spec.is_empty() {
@@ -67,7 +67,7 @@ pub fn parse(spec: &str) -> Result<ShortVolume, String> {
     Ok(volume)
 }
 
-/// Splits at colons, but not after a drive letter and not inside `${…}`.
+/// Splits at colons, except after a drive letter or inside `${…}`.
 fn split(spec: &str) -> Vec<String> {
     let mut fields = Vec::new();
     let mut field = String::new();
@@ -92,7 +92,7 @@ fn split(spec: &str) -> Vec<String> {
     fields
 }
 
-/// Rewrites an item of `volumes`.
+/// Expands an item of `volumes` to long syntax.
 pub fn canonical(item: &mut Node, path: &Path) -> Result<(), Error> {
     let Some(text) = item.as_str() else { return Ok(()) };
     let volume = parse(text).map_err(|reason| Error::invalid(item.span, path, reason))?;
@@ -136,7 +136,7 @@ pub fn canonical(item: &mut Node, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// A path in a container, cleaned as Go's `path.Clean` does.
+/// Normalizes a container path like Go's `path.Clean`.
 pub fn clean(path: &str) -> String {
     if path.is_empty() {
         return String::new();

@@ -1,4 +1,4 @@
-//! The hash of a service's configuration, byte for byte as Docker Compose computes it.
+//! Computes a service's config hash exactly as Docker Compose does.
 
 use ring::digest::{SHA256, digest};
 
@@ -6,15 +6,15 @@ use super::json;
 use crate::node::{Map, Node, Span, Value};
 use crate::typed;
 
-/// What does not make another container of the same service.
+/// Attributes excluded from the hash, because changing them does not require recreating the container.
 const LEFT_OUT: [&str; 5] = ["build", "pull_policy", "scale", "depends_on", "profiles"];
 
-/// SHA-256 of the service as Go writes it in JSON, in hex; `more` keys are left out, too.
+/// Returns the hex SHA-256 of the service's JSON, encoded as Go would encode it. The keys in `more` are also excluded.
 pub fn of_service(service: &Node, more: &[&str]) -> String {
     hex(go_text(&service_json(service, more)).as_bytes())
 }
 
-/// The service as Compose's JSON has it, keys in its order.
+/// Converts the service to Docker Compose's JSON form, with the same key order.
 fn service_json(service: &Node, more: &[&str]) -> serde_json::Value {
     let mut node = service.clone();
     if let Some(map) = node.as_map_mut() {
@@ -33,7 +33,7 @@ fn service_json(service: &Node, more: &[&str]) -> serde_json::Value {
     value["services"]["s"].take()
 }
 
-/// JSON as Go's encoder writes it: what HTML would take for markup is escaped.
+/// Encodes JSON like Go's `encoding/json`, which escapes HTML special characters.
 fn go_text(value: &serde_json::Value) -> String {
     let text = value.to_string();
     let mut out = String::with_capacity(text.len());
@@ -46,7 +46,7 @@ fn go_text(value: &serde_json::Value) -> String {
     out
 }
 
-/// SHA-256 in hex.
+/// Returns the SHA-256 of `bytes` in hex.
 pub fn hex(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -59,7 +59,7 @@ mod tests {
         crate::yaml::parse(text.as_bytes(), crate::node::SourceId::default()).unwrap().remove(0)
     }
 
-    /// The service of the reference's own test of its hash, and what it demands there.
+    /// The service and the expected hash come from Docker Compose's own hash test.
     #[test]
     fn the_hash_is_the_references() {
         let service = service(

@@ -1,11 +1,11 @@
-//! Trees as JSON.
+//! Converts node trees to JSON.
 
 use serde_json::{Map, Number};
 
 use crate::node::{Node, Value};
 use crate::typed::Shape;
 
-/// The tree as a JSON value, keys sorted.
+/// Converts the tree to a JSON value with sorted keys.
 pub fn value(node: &Node) -> serde_json::Value {
     match &node.value {
         Value::Null => serde_json::Value::Null,
@@ -29,7 +29,8 @@ pub fn value(node: &Node) -> serde_json::Value {
     }
 }
 
-/// The tree as a JSON value in Docker Compose's order: an object's keys as `shape` has them, then others; free keys sorted.
+/// Converts the tree to a JSON value in Docker Compose's key order. The keys listed in `shape` come first, in that
+/// order, and all other keys are sorted.
 pub fn ordered(node: &Node, shape: &'static Shape) -> serde_json::Value {
     match (shape, &node.value) {
         (Shape::Same(shape), _) => ordered(node, shape),
@@ -68,8 +69,8 @@ pub fn escape(value: &mut serde_json::Value) {
     }
 }
 
-/// Where Docker Compose's JSON differs from the specification: it leaves `models` and `pull_refresh_after` out and writes the fields of
-/// `blkio_config` with capitals.
+/// Applies the differences between Docker Compose's JSON output and the specification: omits `models` and
+/// `pull_refresh_after`, and capitalizes the fields of `blkio_config`.
 pub fn docker_form(project: &mut serde_json::Value) {
     if let Some(top) = project.as_object_mut() {
         top.shift_remove("models");

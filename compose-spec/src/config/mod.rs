@@ -1,4 +1,4 @@
-//! The canonical form of a project: what `orca compose config` prints and what a service's hash covers.
+//! The canonical form of a project, used for the output of `orca compose config` and for service config hashes.
 
 pub mod hash;
 pub mod json;

@@ -1,11 +1,11 @@
-//! JSON values as YAML in Docker's layout: block style, two spaces, quotes only where a plain scalar would mean
-//! something else.
+//! Formats JSON values as YAML in Docker's layout: block style, two-space indentation, and quotes only where a plain
+//! scalar would parse differently.
 
 use serde_json::Value;
 
 use crate::yaml::plain_is_string;
 
-/// The document as text.
+/// Formats `value` as a YAML document.
 pub fn text(value: &Value) -> String {
     let mut out = String::new();
     match value {
@@ -72,7 +72,7 @@ fn scalar(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-/// Whether `|` can carry the text unchanged.
+/// Returns whether a literal block scalar (`|`) can represent the text unchanged.
 fn block_fits(text: &str) -> bool {
     !text.starts_with([' ', '\n', '\t'])
         && text.chars().all(|c| c == '\n' || printable(c))
@@ -99,7 +99,7 @@ fn block(text: &str, indent: usize, out: &mut String) {
 
 fn string(text: &str, out: &mut String) {
     if !text.chars().all(printable) || would_be_no_string(text) {
-        // JSON strings are YAML's double-quoted scalars.
+        // A JSON string is also a valid double-quoted YAML scalar.
         out.push_str(&Value::String(text.to_owned()).to_string());
     } else if plain(text) {
         out.push_str(text);
@@ -115,7 +115,8 @@ fn printable(c: char) -> bool {
     !c.is_control() && !matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Whether the text, unquoted, would be a number, a boolean and so on, to today's or to older readers.
+/// Returns whether a YAML 1.1 or 1.2 parser would read the unquoted text as a non-string, such as a number or a
+/// boolean.
 fn would_be_no_string(text: &str) -> bool {
     let legacy =
         ["y", "Y", "yes", "Yes", "YES", "n", "N", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF", "<<"];
@@ -125,7 +126,7 @@ fn would_be_no_string(text: &str) -> bool {
     text.is_empty() || legacy.contains(&text) || sexagesimal || !plain_is_string(text)
 }
 
-/// Whether the text reads back as itself without quotes.
+/// Returns whether the text can be written without quotes and parse back unchanged.
 fn plain(text: &str) -> bool {
     let mut chars = text.chars();
     let first = chars.next().unwrap_or(' ');

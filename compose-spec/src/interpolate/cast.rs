@@ -1,9 +1,9 @@
-//! The types that interpolated strings take at known paths.
+//! Casts interpolated strings to the type that their key path requires.
 
 use crate::error::Warning;
 use crate::node::{Span, Value};
 
-/// What a string becomes.
+/// The type that a string is cast to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     Integer,
@@ -11,7 +11,7 @@ pub enum Target {
     Boolean,
 }
 
-/// The type that the specification wants at a path, where strings are cast.
+/// Returns the type that the specification requires at `path`, or `None` if strings are not cast there.
 pub fn target(path: &[&str]) -> Option<Target> {
     use Target::{Boolean, Float, Integer};
     match path {
@@ -41,7 +41,7 @@ pub fn target(path: &[&str]) -> Option<Target> {
     }
 }
 
-/// Casts, warning about the booleans that YAML 1.2 no longer has.
+/// Casts `text` to `target`. Warns about YAML 1.1 booleans such as `yes`, which YAML 1.2 dropped.
 pub fn apply(target: Target, text: &str, at: Span, warnings: &mut Vec<Warning>) -> Result<Value, String> {
     match target {
         Target::Integer => {

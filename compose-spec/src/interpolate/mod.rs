@@ -1,4 +1,4 @@
-//! Substitution of variables in every string value, then the casts that Compose does at known paths.
+//! Substitutes variables in every string value, then casts the values at the paths where Compose does so.
 
 mod cast;
 pub mod template;
@@ -9,13 +9,13 @@ use crate::node::{Node, Value};
 use crate::path::Path;
 use template::TemplateError;
 
-/// Where variables come from.
+/// A function that returns the value of a variable, or `None` if it is unset.
 pub type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
-/// Interpolates every value under `root`; keys are left alone.
+/// Interpolates every value under `root`. Keys are not interpolated.
 ///
 /// # Errors
-/// All [`Error::InvalidTemplate`] and [`Error::Interpolation`], sorted by path.
+/// Returns all [`Error::InvalidTemplate`] and [`Error::Interpolation`] errors, sorted by path.
 pub fn interpolate(root: &mut Node, lookup: &Lookup, warnings: &mut Vec<Warning>) -> Result<(), Errors> {
     let mut pass = Pass { lookup, warnings, errors: Vec::new() };
     pass.node(root, &Path::ROOT);

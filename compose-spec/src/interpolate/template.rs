@@ -1,24 +1,24 @@
-//! The grammar of `$NAME` and `${NAME…}`.
+//! Parses and substitutes `$NAME` and `${NAME…}`.
 //!
 //! ```text
 //! $$ → $     $NAME   ${NAME}
 //! ${NAME:-w} ${NAME-w}  default     ${NAME:?w} ${NAME?w}  error     ${NAME:+w} ${NAME+w}  replacement
 //! ```
-//! `w` is itself interpolated, but only when it is used; a `$` before anything else is literal.
+//! `w` is also interpolated, but only if it is used. A `$` followed by anything else is literal.
 
 use super::Lookup;
 
-/// Deepest nesting of `${A:-${B:-…}}`.
+/// Maximum nesting depth of `${A:-${B:-…}}`.
 const DEPTH_LIMIT: usize = 32;
 
-/// Why a template has no value.
+/// An error in substituting variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TemplateError {
-    /// `${` that begins no substitution.
+    /// A `${` does not start a valid substitution.
     Invalid,
-    /// `:?` or `?` of a variable without value; the reason may be empty.
+    /// A variable required by `:?` or `?` has no value. The reason may be empty.
     Required { name: String, reason: String },
-    /// Nested beyond [`DEPTH_LIMIT`].
+    /// Substitutions are nested deeper than [`DEPTH_LIMIT`].
     TooDeep,
 }
 
@@ -35,7 +35,8 @@ impl std::fmt::Display for TemplateError {
     }
 }
 
-/// Substitutes all variables of `text`. Names of unset variables that became blank are added to `missing`.
+/// Substitutes all variables in `text`. Adds to `missing` the names of unset variables that were replaced by an empty
+/// string.
 pub fn substitute(text: &str, lookup: &Lookup, missing: &mut Vec<String>) -> Result<String, TemplateError> {
     at_depth(text, lookup, missing, 0)
 }
@@ -81,7 +82,7 @@ fn plain(name: &str, lookup: &Lookup, missing: &mut Vec<String>) -> String {
     })
 }
 
-/// The longest name that `text` begins with; empty if none.
+/// Returns the longest variable name at the start of `text`, or an empty string if there is none.
 pub(super) fn name(text: &str) -> &str {
     let bytes = text.as_bytes();
     if !bytes.first().is_some_and(|byte| byte.is_ascii_alphabetic() || *byte == b'_') {
@@ -91,10 +92,10 @@ pub(super) fn name(text: &str) -> &str {
     &text[..end]
 }
 
-/// Splits `{…}…` into what is between the braces and what follows.
+/// Splits `{…}…` into the text between the braces and the text after them.
 ///
-/// The reference finds the end in its own way, and so does this: braces balance, but the character after an opening one
-/// is not looked at; where they don't balance, the last closing brace of the line ends the expression.
+/// Finds the closing brace the same way as compose-go: braces must balance, but the character after an opening brace is
+/// skipped. If they do not balance, the last closing brace on the line ends the expression.
 pub(super) fn braced(text: &str) -> Result<(&str, &str), TemplateError> {
     let line = text.split('\n').next().unwrap_or_default();
     let last = line.rfind('}').ok_or(TemplateError::Invalid)?;

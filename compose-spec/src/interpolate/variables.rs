@@ -1,27 +1,27 @@
-//! The variables that a model names, with the defaults that it gives them.
+//! Extracts the variables that a model references, with their default values.
 
 use std::collections::BTreeMap;
 
 use super::template::{braced, name};
 use crate::node::{Node, Value};
 
-/// Deepest nesting of defaults that are looked into.
+/// Maximum depth to which nested default values are scanned.
 const DEPTH_LIMIT: usize = 32;
 
-/// One variable.
+/// A variable referenced by a Compose file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name.
     pub name: String,
-    /// Whether loading fails without it.
+    /// Whether loading fails if the variable is unset.
     pub required: bool,
-    /// `${NAME:-VALUE}`.
+    /// The default value from `${NAME:-VALUE}`.
     pub default: String,
-    /// `${NAME:+VALUE}`.
+    /// The alternate value from `${NAME:+VALUE}`.
     pub alternate: String,
 }
 
-/// The variables of every value below `node`, sorted by name; of several mentions the last counts.
+/// Returns the variables referenced by all values under `node`, sorted by name. If a variable appears more than once,
+/// the last reference wins.
 pub fn of(node: &Node) -> Vec<Variable> {
     let mut found = BTreeMap::new();
     collect(node, &mut found);
@@ -37,14 +37,14 @@ fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
     }
 }
 
-/// Of several mentions in one text the reference keeps, in this order: nested ones, then earlier ones up to the last brace of
-/// the line, then later ones.
+/// Collects the variables in `text`. If a variable appears more than once, the precedence follows compose-go: nested
+/// references, then earlier ones up to the last brace on the line, then later ones.
 fn in_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
     if depth > DEPTH_LIMIT {
         return;
     }
     let mut rest = text;
-    // Expressions of one line, and where the text after its last brace begins.
+    // The pending expressions of the current line, and the offset just after that line's last brace.
     let (mut waiting, mut later) = (Vec::new(), text.len());
     while let Some(dollar) = rest.find('$') {
         let at = text.len() - rest.len() + dollar;

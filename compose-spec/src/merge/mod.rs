@@ -1,6 +1,6 @@
-//! Merging a later file over an earlier one, and a service over the one it extends.
+//! Merges a later file over an earlier one, and a service over the service that it extends.
 //!
-//! Mappings merge by key, scalars replace, sequences append; the exceptions are in [`rule`].
+//! Mappings are merged by key, scalars are replaced, and sequences are appended. [`rule`] lists the exceptions.
 
 pub mod reset;
 pub mod unicity;
@@ -12,13 +12,14 @@ use crate::path::Path;
 enum Rule {
     Plain,
     Replace,
-    /// List and mapping forms become `K=V` lists and are appended.
+    /// Converts both list and mapping forms to `K=V` lists and appends them.
     KeyValues,
-    /// As `KeyValues`, without adding what is there already.
+    /// Like `KeyValues`, but skips duplicates.
     Hosts,
-    /// `build: DIR` is `build: {context: DIR}`.
+    /// Expands `build: DIR` to `build: {context: DIR}` before merging.
     Build,
-    /// List and mapping forms become mappings; the flag says whether names get depends_on's defaults.
+    /// Converts lists of names to mappings before merging. If `dependency` is set, each name gets the `depends_on`
+    /// defaults.
     Names {
         dependency: bool,
     },
@@ -26,7 +27,7 @@ enum Rule {
     IpamConfig,
 }
 
-/// How the value at a path merges.
+/// Returns the merge rule for the value at `path`.
 fn rule(path: &[&str]) -> Rule {
     match path {
         ["networks", _, "ipam", "config"] => Rule::IpamConfig,
@@ -53,7 +54,7 @@ fn rule(path: &[&str]) -> Rule {
 /// Merges `later` over `earlier`.
 ///
 /// # Errors
-/// [`Error::Unmergeable`] where one is a mapping and the other a list or scalar.
+/// Returns [`Error::Unmergeable`] if a mapping or list is overridden by a value of a different kind.
 pub fn merge(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
     let place = (later.key, later.span);
     let conflict = |earlier: &Node, later: &Node| Error::Unmergeable {
@@ -127,7 +128,7 @@ fn append_new(earlier: Node, later: Node) -> Node {
     Node { value: Value::List(items), span, key, directive: None }
 }
 
-/// A mapping as sorted `K=V` items, a string as one item.
+/// Converts a node to list items. A mapping becomes sorted `K=V` items, and a string becomes a single item.
 fn sequence(node: Node) -> Vec<Node> {
     match node.value {
         Value::List(items) => items,
@@ -170,7 +171,7 @@ fn build_form(node: Node) -> Node {
     }
 }
 
-/// Turns `[a, b]` into `{a: …, b: …}`.
+/// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`.
 pub fn names_form(node: Node, dependency: bool) -> Node {
     let Value::List(items) = node.value else { return node };
     let mut map = Map::new();
@@ -196,7 +197,7 @@ fn same_driver(earlier: &Node, later: &Node) -> bool {
     }
 }
 
-/// Pools merge by subnet: the same subnet merges, another is added.
+/// Merges IPAM pools by subnet. Pools with the same subnet are merged, and other pools are appended.
 fn ipam_config(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
     let (key, span) = (later.key, later.span);
     let (Value::List(originals), Value::List(overrides)) = (earlier.value, later.value) else {

@@ -1,13 +1,13 @@
-//! `!reset` and `!override`: the paths that a later document takes out of what earlier ones said.
+//! Handles the `!reset` and `!override` tags, which discard the values that earlier documents set at the same path.
 
 use crate::node::{Directive, Node, Value};
 
-/// Keys of each tagged node, from the root down.
+/// The key paths of all nodes tagged `!reset` or `!override`.
 #[derive(Debug, Default, Clone)]
 pub struct Resets(Vec<Vec<String>>);
 
 impl Resets {
-    /// Collects the tagged paths of a document and removes what is tagged `!reset`.
+    /// Collects the tagged paths of a document and removes the nodes tagged `!reset`.
     pub fn take(document: &mut Node) -> Self {
         let mut resets = Self::default();
         resets.collect(document, &mut Vec::new());
@@ -36,7 +36,7 @@ impl Resets {
         }
     }
 
-    /// Records a tagged child; whether it stays.
+    /// Records the path of `child` if it is tagged. Returns whether to keep the child.
     fn visit(&mut self, child: &mut Node, path: &mut Vec<String>) -> bool {
         match child.directive {
             Some(Directive::Reset) => {

@@ -1,4 +1,5 @@
-//! Sequences in which an item replaces the earlier one with the same identity, in the earlier one's place.
+//! Deduplicates sequences whose items have an identity. A later item replaces the earlier item with the same identity
+//! and takes its position.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ enum Identity {
     Port,
     Volume,
     Device,
-    /// The target, by default under this directory.
+    /// Identified by the mount target, which defaults to a file in this directory.
     Mount(&'static str),
     EnvFile,
 }
@@ -43,10 +44,10 @@ fn identity(path: &[&str]) -> Option<Identity> {
     }
 }
 
-/// Applies the rule to every sequence that has one.
+/// Deduplicates every sequence under `node` whose items have an identity.
 ///
 /// # Errors
-/// [`Error::Invalid`] for an item without identity, such as a volume without target.
+/// Returns [`Error::Invalid`] for an item that has no identity, such as a volume without a target.
 pub fn enforce(node: &mut Node, path: &Path) -> Result<(), Error> {
     match &mut node.value {
         Value::Map(map) => {
@@ -88,7 +89,7 @@ fn key(identity: Identity, item: &Node, path: &Path) -> Result<String, Error> {
         (Identity::Expose, _) => Err(Error::mistyped(item, path, "a port or a range of ports")),
         (Identity::Port, Value::Map(_)) => {
             let target = field("target").ok_or_else(|| missing("a target port"))?;
-            // As in the reference the number 8080 is not the text "8080", which short forms have.
+            // As in compose-go, the number 8080 differs from the string "8080" that the short syntax produces.
             let published = item.get("published").map(|node| format!("{:?}", node.value)).unwrap_or_default();
             let host = field("host_ip").unwrap_or_else(|| "0.0.0.0".into());
             let protocol = field("protocol").unwrap_or_else(|| "tcp".into());

@@ -1,4 +1,4 @@
-//! Applies a [`Rule`] to a tree.
+//! Validates a tree against a [`Rule`].
 
 use std::collections::HashSet;
 
@@ -8,10 +8,10 @@ use crate::node::{Map, Node, Value};
 use crate::path::Path;
 use crate::suggest;
 
-/// Most errors that one check reports.
+/// Maximum number of errors that one check reports.
 const ERROR_LIMIT: usize = 50;
 
-/// Checks `node` and everything below it.
+/// Validates `node` and all of its descendants.
 pub fn check(node: &Node, rule: &'static Rule) -> Result<(), Errors> {
     let mut errors = Vec::new();
     value(node, rule, &Path::ROOT, &mut errors);
@@ -42,7 +42,7 @@ fn value(node: &Node, rule: &'static Rule, path: &Path, errors: &mut Vec<Error>)
     }
 }
 
-/// Whether the node is of a kind that the rule is about.
+/// Returns whether the node's type is one that the rule allows.
 fn accepts(rule: &Rule, node: &Node) -> bool {
     match rule {
         Rule::Any => true,
@@ -66,7 +66,7 @@ fn display(path: &Path) -> String {
     if path.is_empty() { "the top level".into() } else { path }
 }
 
-/// What the rule wants, in words: `a string or a list`.
+/// Describes the types that the rule allows, for example `a string or a list`.
 fn expected(rule: &Rule) -> String {
     let mut kinds = Vec::new();
     kinds_of(rule, &mut kinds);
@@ -121,7 +121,7 @@ fn scalar(node: &Node, wanted: &Check, path: &Path, errors: &mut Vec<Error>) {
     errors.push(Error::invalid(node.span, path, reason));
 }
 
-/// `[a-zA-Z0-9][a-zA-Z0-9_.-]+` somewhere in the text.
+/// Returns whether `text` contains a match for `[a-zA-Z0-9][a-zA-Z0-9_.-]+`.
 fn container_name(text: &str) -> bool {
     let rest = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_alphanumeric() && rest(pair[1]))
@@ -139,7 +139,7 @@ fn pull_policy(text: &str) -> bool {
 fn repeated(items: &[Node], path: &Path, errors: &mut Vec<Error>) {
     let mut seen = HashSet::with_capacity(items.len());
     for (index, item) in items.iter().enumerate() {
-        // The number 80 and the text "80" are the same item.
+        // The number 80 and the string "80" count as duplicates.
         let text = item.scalar_text().unwrap_or_else(|| crate::config::json::value(item).to_string());
         if !seen.insert(text) {
             errors.push(Error::invalid(
@@ -193,7 +193,7 @@ fn fixed_keys(node: &Node, map: &Map, object: &'static Object, path: &Path, erro
     }
 }
 
-/// Whether a key of the top level holds what looks like a service.
+/// Returns whether `node` is a top-level entry that looks like a service definition.
 fn misplaced_service(node: &Node, path: &Path) -> bool {
     path.to_string().is_empty() && ["image", "build"].iter().any(|key| node.get(key).is_some())
 }

@@ -1,4 +1,4 @@
-//! `deploy`, `develop` and the requests for devices.
+//! Schema for `deploy`, `develop`, lifecycle hooks and device requests.
 
 use super::rule::*;
 

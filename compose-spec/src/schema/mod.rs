@@ -1,6 +1,7 @@
-//! Which keys exist and what types their values have: the Compose Specification's schema as data.
+//! The Compose Specification's schema as data: the valid keys and the types of their values.
 //!
-//! [`rule`] is the notation, [`service`], [`deploy`] and [`top`] are the specification, [`check`] applies it.
+//! [`rule`] defines the notation. [`service`], [`deploy`] and [`top`] contain the schema, and [`check`] validates a
+//! model against it.
 
 mod check;
 mod deploy;
@@ -13,7 +14,8 @@ mod top;
 use crate::error::Errors;
 use crate::node::Node;
 
-/// Every key path of the specification, such as `services.*.ports.target`: `*` stands for a name, lists have no step of their own.
+/// Returns every key path in the specification, such as `services.*.ports.target`. `*` stands for any name, and list
+/// indexes are omitted.
 pub fn attributes() -> Vec<String> {
     let mut paths = Vec::new();
     collect(&top::ROOT, "", &mut paths);
@@ -39,15 +41,15 @@ fn collect(rule: &'static rule::Rule, path: &str, paths: &mut Vec<String>) {
     }
 }
 
-/// Whether a key is a service's attribute.
+/// Returns whether `key` is a valid service attribute.
 pub fn is_service_key(key: &str) -> bool {
     matches!(&service::SERVICE, rule::Rule::Object(object) if object.fields.iter().any(|(name, _)| *name == key))
 }
 
-/// Checks a whole model.
+/// Validates a model against the schema.
 ///
 /// # Errors
-/// Every unknown key and wrong type, each at its place.
+/// Returns the unknown keys and invalid values, each with its position.
 pub fn check(model: &Node) -> Result<(), Errors> {
     check::check(model, &top::ROOT)
 }

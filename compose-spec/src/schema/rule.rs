@@ -1,12 +1,12 @@
-//! The notation of the schema.
+//! Types and constructors for writing the schema.
 
-/// Scalar types, as a set.
+/// A bit set of scalar types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Types(pub u8);
 
 pub const STR: Types = Types(1);
 pub const INT: Types = Types(2);
-/// Any number, integers included.
+/// Any number, including integers.
 pub const NUM: Types = Types(4);
 pub const BOOL: Types = Types(8);
 pub const NULL: Types = Types(16);
@@ -21,30 +21,30 @@ impl Types {
     }
 }
 
-/// What a scalar must satisfy beyond its type.
+/// A constraint on a scalar in addition to its type.
 #[derive(Debug, Clone, Copy)]
 pub enum Check {
     None,
-    /// One of these words.
+    /// The value must be one of these strings.
     Words(&'static [&'static str]),
-    /// An integer in this range.
+    /// The value must be in this inclusive range.
     Range(i64, i64),
-    /// Contains two characters that begin a container name.
+    /// The value must contain two characters that form the start of a valid container name.
     ContainerName,
-    /// Contains one of the pull policies.
+    /// The value must contain the name of a pull policy.
     PullPolicy,
 }
 
-/// Which keys a mapping with free keys may have.
+/// The keys allowed in a mapping with user-defined keys.
 #[derive(Debug, Clone, Copy)]
 pub enum Names {
-    /// Any but the empty one.
+    /// Any non-empty key.
     Any,
-    /// Names of services, volumes and so on: letters, digits, `.`, `_`, `-`.
+    /// Names of services, volumes and other resources: letters, digits, `.`, `_` and `-`.
     Resource,
-    /// As `Resource`, but other names go unchecked.
+    /// Any key, but the value is checked only if the key is a valid resource name.
     ResourceOrAny,
-    /// Lower-case letters; other names go unchecked.
+    /// Any key, but the value is checked only if the key contains a lower-case letter.
     Ulimit,
 }
 
@@ -57,7 +57,7 @@ pub struct Object {
     pub extensions: bool,
 }
 
-/// What a value must be.
+/// The schema of a value.
 #[derive(Debug)]
 pub enum Rule {
     Any,
@@ -71,9 +71,9 @@ pub enum Rule {
         names: Names,
     },
     Object(Object),
-    /// Fits one of these; they differ in kind, so the value's kind chooses.
+    /// One of several alternatives. They have different types, so the value's type selects the rule.
     OneOf(&'static [Rule]),
-    /// The same rule in another place.
+    /// A reference to a rule that is defined separately.
     Same(&'static Rule),
 }
 

@@ -1,4 +1,4 @@
-//! A service's attributes.
+//! Schema for service attributes.
 
 use super::deploy::{DEPLOY, DEVELOP, GPUS, HOOK, PRE_START_HOOK};
 use super::rule::*;

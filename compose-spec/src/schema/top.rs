@@ -1,4 +1,4 @@
-//! The top level, networks, volumes, secrets and configs.
+//! Schema for the top level, networks, volumes, secrets and configs.
 
 use super::rule::*;
 use super::service::SERVICE;

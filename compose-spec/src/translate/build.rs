@@ -1,4 +1,4 @@
-//! `build`: how a service's image is made.
+//! Translates the `build` section of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,63 +13,63 @@ use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
 
-/// How a service's image is made.
+/// The settings for building a service's image.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Build {
-    /// What the image is called: `image`, else `PROJECT-SERVICE`.
+    /// The image name: the service's `image`, or `PROJECT-SERVICE` by default.
     pub image: String,
-    /// Its directory.
+    /// The build context.
     pub context: String,
-    /// The Dockerfile, relative to the context.
+    /// Path of the Dockerfile, relative to the context.
     pub dockerfile: String,
-    /// Its text instead.
+    /// Inline Dockerfile text, used instead of `dockerfile`.
     pub inline: Option<String>,
-    /// Values of its ARGs.
+    /// Build arguments (`ARG` values).
     pub args: BTreeMap<String, String>,
-    /// The stage that is wanted.
+    /// The target build stage.
     pub target: Option<String>,
-    /// Labels of the image.
+    /// Labels to set on the image.
     pub labels: BTreeMap<String, String>,
-    /// Further names of the image.
+    /// Additional tags for the image.
     pub tags: Vec<String>,
-    /// Network of RUN.
+    /// Network mode for `RUN` instructions.
     pub network: Option<String>,
-    /// Every step is done again.
+    /// Do not use the build cache.
     pub no_cache: bool,
-    /// The steps of these stages are.
+    /// Stages that do not use the build cache.
     pub no_cache_filter: Vec<String>,
-    /// Images that are here are pulled again.
+    /// Pull base images even if they exist locally.
     pub pull: bool,
-    /// What its containers run on, if that is said.
+    /// The platform that the service's containers run on, if specified.
     pub platform: Option<String>,
-    /// What else it is built for where it is only built; none: only that.
+    /// Target platforms when the image is built without being run. If empty, only `platform` is built.
     pub platforms: Vec<String>,
-    /// Further contexts: directories, or `docker-image://NAME`.
+    /// Additional named contexts: directories or `docker-image://NAME`.
     pub contexts: BTreeMap<String, String>,
-    /// Services whose images are contexts: they are built before.
+    /// Services whose images are used as contexts and must therefore be built first.
     pub needs: BTreeSet<String>,
-    /// What `RUN --mount=type=secret` sees.
+    /// Secrets available to `RUN --mount=type=secret`.
     pub secrets: BTreeMap<String, SecretData>,
-    /// SSH agents that a RUN may ask: `ID`, or `ID=SOCKET`.
+    /// SSH agents available to `RUN`, as `ID` or `ID=SOCKET`.
     pub ssh: Vec<String>,
-    /// Where others have put what steps have made, as `--cache-from` names it.
+    /// External cache sources, in `--cache-from` syntax.
     pub cache_from: Vec<String>,
-    /// Where it goes for others, as `--cache-to` names it.
+    /// Cache export destinations, in `--cache-to` syntax.
     pub cache_to: Vec<String>,
-    /// What each RUN's container has.
+    /// Settings for the container of each `RUN` instruction.
     pub container: ContainerSpec,
-    /// `RUN --security=insecure` is allowed.
+    /// Allow `RUN --security=insecure`.
     pub insecure: bool,
-    /// `RUN --network=host` is.
+    /// Allow `RUN --network=host`.
     pub host_network: bool,
-    /// `RUN --device` is.
+    /// Allow `RUN --device`.
     pub devices: bool,
 }
 
-/// How the image of a service is made; `None` if it isn't made here.
+/// Returns the build settings of a service, or `None` if it has no `build` section.
 ///
 /// # Errors
-/// What can't be done, by its key.
+/// Reports each unsupported or invalid key.
 pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<Option<Build>, Errors> {
     let mut errors = Vec::new();
     let fields = Fields::new(service.node, format!("services.{}", service.name));
@@ -78,7 +78,7 @@ pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<O
     Ok(found)
 }
 
-/// As [`build`], for whoever reads the whole service.
+/// Like [`build`], but for callers that translate the whole service and track which keys were read.
 pub(super) fn spec(
     project: &Project,
     service: Service,
@@ -133,7 +133,7 @@ pub(super) fn spec(
     Some(found)
 }
 
-/// What the builder doesn't have.
+/// Rejects the build attributes that the builder does not support.
 fn refuse(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.flag("privileged") {
         fields.refuse("privileged", Some("use entitlements: [security.insecure] and RUN --security=insecure"), errors);
@@ -169,7 +169,7 @@ fn contexts(project: &Project, fields: &Fields) -> (BTreeMap<String, String>, BT
     (contexts, needs)
 }
 
-/// By the name that RUN has for them: the target, else the source.
+/// Returns the build secrets, keyed by the ID that `RUN` uses: the target if set, otherwise the source.
 fn secrets(
     project: &Project,
     fields: &Fields,

@@ -1,4 +1,4 @@
-//! The part of a service that an agent carries out.
+//! Translates a service into the container spec that an agent runs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// What each container of the service is made from.
+/// Builds the spec shared by all containers of the service.
 pub fn spec(
     project: &Project,
     service: Service,
@@ -24,7 +24,7 @@ pub fn spec(
     let image = fields.text("image");
     let mut own = Vec::new();
     let is_built = build::spec(project, service, fields, files, &mut own).is_some();
-    // A secret that can't be read is told once.
+    // Report an unreadable secret only once.
     let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
     errors.extend(own.into_iter().filter(|error| !told.contains(&error.to_string())));
     if image.is_none() && !is_built {
@@ -134,7 +134,7 @@ pub(super) fn ulimits(fields: &Fields) -> BTreeMap<String, Ulimit> {
     map.into_iter().flat_map(Map::iter).map(|(name, node)| (name.clone(), limit(node))).collect()
 }
 
-/// `gpus` are GPUs, whatever else they must be able to do.
+/// Adds the `gpu` capability, which every request under `gpus` implies.
 fn gpu(mut request: DeviceRequest) -> DeviceRequest {
     if !request.capabilities.iter().any(|capability| capability == "gpu") {
         request.capabilities.push("gpu".into());
@@ -169,10 +169,10 @@ fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<Device
     (devices, requests)
 }
 
-/// `expose`: `3000`, `8000-8010/udp`.
+/// Expands `expose` entries such as `3000` or `8000-8010/udp` into individual ports.
 fn exposed(fields: &Fields, errors: &mut Vec<Error>) -> Vec<String> {
     let mut exposed = Vec::new();
-    // Many ranges may mean the same ports.
+    // Ranges may overlap, so deduplicate the ports.
     let mut seen = std::collections::BTreeSet::new();
     for text in fields.texts("expose") {
         let (range, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));

@@ -1,4 +1,4 @@
-//! Reading a mapping so that no key is forgotten: what isn't taken is refused by name.
+//! Tracks which keys of a mapping are read, so that every unread key is rejected instead of silently ignored.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::node::{Map, Node};
 use crate::typed::units;
 
-/// The keys of one mapping, and which of them were read.
+/// A mapping and the set of its keys that have been read.
 pub struct Fields<'a> {
     node: &'a Node,
     path: String,
@@ -20,18 +20,18 @@ impl<'a> Fields<'a> {
         Self { node, path: path.into(), taken: RefCell::default() }
     }
 
-    /// The path of a key.
+    /// Returns the full key path of `key`, for error messages.
     pub fn path(&self, key: &str) -> String {
         format!("{}.{key}", self.path)
     }
 
-    /// Marks a key as read.
+    /// Marks `key` as read and returns its value, or `None` if it is absent or null.
     pub fn take(&self, key: &'static str) -> Option<&'a Node> {
         self.taken.borrow_mut().insert(key);
         self.node.get(key).filter(|node| !node.is_null())
     }
 
-    /// The keys of a mapping below.
+    /// Marks `key` as read and returns a reader for the mapping under it.
     pub fn nested(&self, key: &'static str) -> Option<Fields<'a>> {
         self.take(key).map(|node| Fields::new(node, self.path(key)))
     }
@@ -44,7 +44,8 @@ impl<'a> Fields<'a> {
         self.take(key).and_then(Node::as_bool).unwrap_or(false)
     }
 
-    /// A key that Orca adds: it has a usual value and another one. Whether it is the other.
+    /// Reads an Orca extension key that has two valid values, `usual` and `other`. Returns whether it is set to
+    /// `other`.
     pub fn chooses(&self, key: &'static str, usual: &str, other: &str, errors: &mut Vec<Error>) -> bool {
         let Some(node) = self.take(key) else { return false };
         let value = node.as_str().unwrap_or_default();
@@ -58,7 +59,7 @@ impl<'a> Fields<'a> {
         self.take(key).and_then(Node::as_int)
     }
 
-    /// A size; negative ones are none.
+    /// Reads a size in bytes. Returns `None` for negative sizes.
     pub fn bytes(&self, key: &'static str) -> Option<u64> {
         self.text(key).and_then(|text| text.parse().ok())
     }
@@ -71,7 +72,7 @@ impl<'a> Fields<'a> {
         self.list(key).iter().filter_map(Node::as_str).map(str::to_owned).collect()
     }
 
-    /// A mapping of strings, null values left out.
+    /// Reads a mapping of strings and skips null values.
     pub fn strings(&self, key: &'static str) -> BTreeMap<String, String> {
         let map = self.take(key).and_then(Node::as_map);
         map.into_iter()
@@ -80,13 +81,13 @@ impl<'a> Fields<'a> {
             .collect()
     }
 
-    /// The keys of a mapping that have no value.
+    /// Returns the keys whose value is null in the mapping under `key`.
     pub fn nulls(&self, key: &'static str) -> Vec<String> {
         let map = self.take(key).and_then(Node::as_map);
         map.into_iter().flat_map(Map::iter).filter(|(_, node)| node.is_null()).map(|(key, _)| key.clone()).collect()
     }
 
-    /// A duration that isn't negative.
+    /// Reads a non-negative duration.
     pub fn duration(&self, key: &'static str, errors: &mut Vec<Error>) -> Option<Duration> {
         let node = self.take(key)?;
         match units::duration(node.as_str().unwrap_or_default()) {
@@ -98,28 +99,28 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Refuses one key, or a value of it.
+    /// Reports `key`, or its value, as unsupported.
     pub fn refuse(&self, key: &str, hint: Option<&'static str>, errors: &mut Vec<Error>) {
         let at = self.node.get(key).map_or(self.node.key, |node| node.key);
         errors.push(Error::Unsupported { at: at.into(), path: self.path(key), hint });
     }
 
-    /// Reports a value that makes no sense.
+    /// Reports the value of `key` as invalid.
     pub fn invalid(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
         let at = self.node.get(key).map_or(self.node.key, |node| node.span);
         errors.push(Error::invalid(at, self.path(key), reason));
     }
 
-    /// Refuses every key that nobody read.
+    /// Reports every key that was not read as unsupported.
     pub fn finish(self, errors: &mut Vec<Error>) {
         self.finish_with(None, errors);
     }
 
-    /// The same, with a reason.
+    /// Like [`finish`](Self::finish), but adds `hint` to each error.
     pub fn finish_with(self, hint: Option<&'static str>, errors: &mut Vec<Error>) {
         let taken = self.taken.borrow();
         for key in self.node.as_map().into_iter().flat_map(Map::keys) {
-            // Others' extensions are none of Orca's business; its own are, and so are their misspellings.
+            // Skip third-party extensions, but reject unknown `x-orca-` keys, which are probably typos.
             if !taken.contains(key.as_str()) && (!key.starts_with("x-") || key.starts_with("x-orca-")) {
                 self.refuse(key, hint, errors);
             }

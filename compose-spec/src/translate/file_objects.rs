@@ -1,4 +1,4 @@
-//! Secrets and configs: what they hold, and where services get them as files.
+//! Translates secrets and configs: their contents, and the files that mount them into containers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,10 +11,10 @@ use crate::files::Files;
 use crate::node::Node;
 use crate::project::Project;
 
-/// Largest secret or config, in bytes (Docker's limits are 500 KiB and 1000 KiB).
+/// Maximum size of a secret or config, in bytes. Docker's limits are 500 KiB and 1000 KiB respectively.
 const CONTENT_LIMIT: usize = 1000 * 1024;
 
-/// Declares the secrets and configs in use. External ones must be in the store already.
+/// Adds the secrets and configs in use to the stack. External ones must already exist in the store.
 pub fn declare(project: &Project, files: &dyn Files, stack: &mut Stack, errors: &mut Vec<Error>) {
     for (key, node) in &project.secrets {
         if let Some((name, labels, data, template)) = object(project, "secrets", key, node, files, errors) {
@@ -29,10 +29,10 @@ pub fn declare(project: &Project, files: &dyn Files, stack: &mut Stack, errors: 
     }
 }
 
-/// Name, labels, content, and whether that is a template.
+/// The name, labels and content of a secret or config, and whether the content is a template.
 type Object = (String, BTreeMap<String, String>, Vec<u8>, bool);
 
-/// `None` for an external object, and for one that was refused.
+/// Translates one secret or config. Returns `None` if it is external or its content is rejected.
 fn object(
     project: &Project,
     section: &str,
@@ -94,28 +94,29 @@ fn content(
     None
 }
 
-/// What a secret holds; `None` for an external one, and for one that can't be read.
+/// Returns the content of a secret, or `None` if it is external or cannot be read.
 pub fn held(project: &Project, key: &str, node: &Node, files: &dyn Files, errors: &mut Vec<Error>) -> Option<Vec<u8>> {
     let path = format!("secrets.{key}");
     let fields = Fields::new(node, path.clone());
     if fields.flag("external") { None } else { content(project, &path, &fields, files, errors) }
 }
 
-/// The secrets of a service.
+/// Returns the secret files that a service mounts.
 pub fn secret_files(project: &Project, fields: &Fields) -> Vec<SecretFile> {
     mounts(&project.secrets, fields, "secrets", "/run/secrets/")
         .map(|(secret, file, template)| SecretFile { secret, id: None, template, file })
         .collect()
 }
 
-/// The configs of a service.
+/// Returns the config files that a service mounts.
 pub fn config_files(project: &Project, fields: &Fields) -> Vec<ConfigFile> {
     mounts(&project.configs, fields, "configs", "/")
         .map(|(config, file, template)| ConfigFile { config, id: None, template, file })
         .collect()
 }
 
-/// Name in the store, place in the container, and whether it is a template; a relative target is below `directory`.
+/// Returns, for each mounted secret or config, its name in the store, its target in the container, and whether it is a
+/// template. A relative target is resolved against `directory`.
 fn mounts<'a>(
     objects: &'a crate::node::Map,
     fields: &Fields<'a>,

@@ -1,11 +1,11 @@
-//! Commands at turns of a container's life.
+//! Translates container lifecycle hooks.
 
 use model::Hook;
 
 use super::fields::Fields;
 use crate::error::Error;
 
-/// `post_start` or `pre_stop`.
+/// Translates the hooks under `key`, which is `post_start` or `pre_stop`.
 pub fn of(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Vec<Hook> {
     let mut hooks = Vec::new();
     for (index, node) in fields.list(key).iter().enumerate() {

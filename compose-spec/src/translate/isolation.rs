@@ -1,4 +1,5 @@
-//! Namespaces and security options, and the attributes of this kind that no Linux container has.
+//! Translates namespace modes and security options, and rejects isolation attributes that Linux containers do not
+//! support.
 
 use std::str::FromStr;
 
@@ -9,7 +10,7 @@ use crate::error::Error;
 use crate::files::{Files, join};
 use crate::project::Project;
 
-/// One of the modes. `service:NAME` is the first container of that service, as in Compose.
+/// Parses the namespace mode under `key`. As in Compose, `service:NAME` refers to the first container of that service.
 pub fn mode<T>(project: &Project, fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> T
 where
     T: FromStr<Err = UnknownMode> + Default,
@@ -34,7 +35,7 @@ where
     })
 }
 
-/// `security_opt`; profiles are read relative to the project's directory.
+/// Translates `security_opt`. Profile paths are relative to the project directory.
 pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &mut Vec<Error>) -> SecurityOptions {
     let mut security = SecurityOptions::default();
     for option in fields.texts("security_opt") {
@@ -51,7 +52,7 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
     security
 }
 
-/// Refuses, with the reason, what belongs to Windows or to plug-ins that there are none of.
+/// Rejects attributes that require Windows containers or storage driver plugins, and explains why.
 pub fn refuse_others(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.text("isolation").is_some_and(|mode| mode != "default") {
         fields.refuse("isolation", Some("only default: the others are Windows'"), errors);

@@ -1,7 +1,7 @@
-//! A project in the words of the model.
+//! Translates a project into a [`model::Stack`].
 //!
-//! Total: every attribute is carried into the stack, or has no effect by its definition, or is refused with file, line
-//! and key. [`fields`] sees to it: a key that no function here reads is refused.
+//! No attribute is silently ignored. Each one is translated, has no effect by definition, or is rejected with its file,
+//! line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
 
 mod build;
 mod container;
@@ -39,50 +39,51 @@ pub use programs::{
 };
 pub use report::{ELSEWHERE, Outcome, Row, only_for_stacks, report};
 
-/// An attribute of Orca's own.
+/// Orca's extension attribute that marks a service as a singleton.
 const SINGLETON: &str = "x-orca-singleton";
 
-/// What of a project to translate.
+/// Options for translating a project.
 #[derive(Debug, Clone, Default)]
 pub struct TranslateOptions {
-    /// Only these services and what they depend on; empty: all that are enabled.
+    /// Services to translate, along with their dependencies. If empty, all enabled services are translated.
     pub services: Vec<String>,
-    /// Without their dependencies.
+    /// Do not add the dependencies of the selected services.
     pub no_deps: bool,
-    /// `--scale SERVICE=N`.
+    /// Replica count overrides (`--scale SERVICE=N`).
     pub scale: BTreeMap<String, u32>,
-    /// Variables that services get from providers and models, over those of the file.
+    /// Environment variables that services receive from providers and models. They override those in the Compose file.
     pub variables: Variables,
-    /// Somebody runs `models`.
+    /// Whether a model runner is available. If not, `models` is rejected.
     pub models: bool,
-    /// For a cluster: tasks give way one after the other, as `update_config` says.
+    /// Whether the project is deployed as a stack, whose tasks get rolling updates according to `update_config`.
     pub rolls: bool,
 }
 
-/// Translates a project. Secrets' and configs' contents are read through `files`.
+/// Translates a project into a stack. The contents of secrets and configs are read through `files`.
 ///
 /// # Errors
-/// Every attribute that the model can't carry, as [`Error::Unsupported`]; values that make no sense; files that can't be
-/// read; a service that doesn't exist.
+/// Returns [`Error::Unsupported`] for each unsupported attribute. Also reports invalid values, unreadable files and
+/// unknown services.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
     let mut project = project.clone();
     let stack = stack(&mut project, options, files);
     stack.map_err(|errors| errors.locate(&project.sources))
 }
 
-/// What of a project no service uses.
+/// The networks and volumes of a project that no service uses.
 #[derive(Debug, Default)]
 pub struct Unused {
-    /// Names of networks.
+    /// Network names.
     pub networks: Vec<String>,
-    /// Volumes by name.
+    /// Volume names and specs.
     pub volumes: Vec<(String, VolumeSpec)>,
 }
 
-/// Finds what no service uses: there is nothing unless it was kept when the project was loaded. External ones are nobody's to make.
+/// Returns the networks and volumes that no service uses. The result is empty unless the project was loaded with
+/// `keep_unused`. External resources are skipped, because Orca never creates them.
 ///
 /// # Errors
-/// Every attribute of such a volume that the model can't carry.
+/// Reports each unsupported attribute of an unused volume.
 pub fn unused(project: &Project) -> Result<Unused, Errors> {
     let mut used = project.clone();
     profiles::prune(&mut used);
@@ -145,7 +146,7 @@ fn service(
         stack: Some(StackMember { stack: project.name.clone(), key: service.name.to_owned() }),
         container_name,
         container_prefix: container_prefix(project, service.name),
-        // What a program provides is there before the containers that depend on it.
+        // A provider service is set up before the containers that depend on it.
         depends_on: programs::dependencies(project, service),
         network: networks::mode(project, &fields, errors),
         ports: networks::ports(&fields, errors),
@@ -163,7 +164,7 @@ fn service(
     if replicas.is_some_and(|replicas| replicas > 1) && spec.container_name.is_some() {
         fields.invalid("container_name", "only one container can have this name: drop it or scale to 1", errors);
     }
-    // How often it runs may be left to who scales it: who deploys it reads that.
+    // The deploy code reads this key, which preserves a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, errors);
     fields.finish(errors);
@@ -171,7 +172,7 @@ fn service(
     spec
 }
 
-/// Whether never two of its containers may run at a time.
+/// Returns whether the service is a singleton, which must never have two containers running at the same time.
 fn singleton(fields: &Fields, errors: &mut Vec<Error>) -> bool {
     let Some(node) = fields.take(SINGLETON) else { return false };
     node.as_bool().unwrap_or_else(|| {
@@ -180,12 +181,12 @@ fn singleton(fields: &Fields, errors: &mut Vec<Error>) -> bool {
     })
 }
 
-/// What the names of a service's containers begin with, where that is not as usual.
+/// Returns the container name prefix for a service, or `None` if the default applies.
 fn container_prefix(project: &Project, key: &str) -> Option<String> {
     (project.separator != '-').then(|| project.made_name(&[key, ""]))
 }
 
-/// `deploy.mode` with so many replicas.
+/// Returns the service mode for `deploy.mode` with the given replica count.
 fn mode(service: Service, replicas: u32) -> ServiceMode {
     match service.node.at(&["deploy", "mode"]).and_then(Node::as_str) {
         Some("global") => ServiceMode::Global,
@@ -195,7 +196,8 @@ fn mode(service: Service, replicas: u32) -> ServiceMode {
     }
 }
 
-/// Attributes that are already in what was normalised, or that only commands other than `up` read.
+/// Marks as read and validates the attributes that are not translated here, because normalization already applied them
+/// or other commands read them.
 fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
     for (key, _) in report::ELSEWHERE {
         fields.take(key);
@@ -217,7 +219,7 @@ fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
         }
         _ => {}
     }
-    // What comes of it are services of their own.
+    // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
     if fields.flag("use_api_socket") {
         fields.refuse(
@@ -229,7 +231,7 @@ fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
     isolation::refuse_others(fields, errors);
 }
 
-/// `1w2d12h30m10s`, or part of it.
+/// Returns whether `text` is a duration such as `1w2d12h30m10s`, in which any unit may be omitted.
 fn is_period(text: &str) -> bool {
     let units = text.split_inclusive(['w', 'd', 'h', 'm', 's']);
     let number = |part: &str| part.len() > 1 && part[..part.len() - 1].bytes().all(|b| b.is_ascii_digit());
@@ -237,7 +239,7 @@ fn is_period(text: &str) -> bool {
     ends && units.into_iter().all(number)
 }
 
-/// Docker Compose's labels, which its users' tools read.
+/// Adds Docker Compose's container labels, which other tools rely on.
 fn labels(project: &Project, service: Service, stack: &Stack, spec: &mut ServiceSpec) {
     let mut dependencies: Vec<String> = service
         .map("depends_on")
@@ -262,8 +264,8 @@ fn labels(project: &Project, service: Service, stack: &Stack, spec: &mut Service
     put("depends_on", dependencies.join(","));
 }
 
-/// A service's hash, over its own attributes and the contents of its configs. Contents of secrets stay out of it: a hash
-/// in a label would let anyone test guesses.
+/// Returns the config hash over a service's attributes and the contents of its configs. Secret contents are excluded,
+/// because a hash in a label would let anyone test guesses.
 fn hash(project: &Project, service: Service, stack: &Stack, spec: &ServiceSpec) -> String {
     let own = project.label_hash(service.name).unwrap_or_default();
     if spec.container.configs.is_empty() {

@@ -1,4 +1,4 @@
-//! `volumes`, `volumes_from` and `tmpfs`.
+//! Translates `volumes`, `volumes_from` and `tmpfs`.
 
 use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_tmpfs_option};
 
@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::project::Project;
 use crate::typed::units;
 
-/// Every mount of the service.
+/// Returns all mounts of the service.
 pub fn all(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<Mount> {
     let mut mounts = Vec::new();
     for (index, node) in fields.list("volumes").iter().enumerate() {
@@ -41,7 +41,7 @@ fn one(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mou
         mount.invalid("target", format!("{target:?} is not an absolute path in the container"), errors);
     }
     let read_only = mount.flag("read_only");
-    // Docker for Mac's hint; it means nothing on Linux.
+    // `consistency` is a hint for Docker for Mac and has no effect on Linux.
     mount.take("consistency");
     let source = mount.text("source");
     let kind = mount.text("type").unwrap_or_default();
@@ -99,7 +99,7 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
     let (mut create, mut propagation) = (false, Propagation::default());
     let (mut recursive, mut relabel) = (Recursive::default(), None);
     if let Some(options) = mount.nested("bind") {
-        // Only `false` is kept in the canonical form.
+        // The canonical form omits `true`, so a missing value means true.
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
         propagation = options.text("propagation").map_or(Propagation::Rprivate, |word| {
             Propagation::of_word(&word).unwrap_or_else(|| {
@@ -107,7 +107,7 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
                 Propagation::Rprivate
             })
         });
-        // Any other word does not pass the schema.
+        // The schema check has already rejected invalid values.
         recursive = options.text("recursive").and_then(|word| Recursive::parse(&word).ok()).unwrap_or_default();
         relabel = match options.text("selinux").as_deref() {
             Some("z") => Some(Relabel::Shared),
@@ -150,7 +150,8 @@ fn image(mount: &Fields, image: String, errors: &mut Vec<Error>) -> MountSource 
     MountSource::Image { image, id: None, subpath }
 }
 
-/// `PATH[:OPTION,…]` of the attribute `tmpfs`. `noexec,nosuid,nodev` are Docker's defaults; `exec`, `suid` and `dev` lift them.
+/// Parses one `PATH[:OPTION,…]` entry of the `tmpfs` attribute. Docker's defaults are `noexec,nosuid,nodev`, which
+/// `exec`, `suid` and `dev` override.
 fn tmpfs_line(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mount> {
     let (target, options) = line.split_once(':').unwrap_or((line, ""));
     if !target.starts_with('/') {

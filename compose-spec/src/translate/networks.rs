@@ -1,4 +1,4 @@
-//! `networks`, `network_mode` and `ports`.
+//! Translates `networks`, `network_mode` and `ports`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use crate::error::Error;
 use crate::node::{Map, Node};
 use crate::project::Project;
 
-/// Declares the networks in use, for `stack deploy` if `is_stack` is set and otherwise for `up`.
+/// Adds the networks in use to the stack. `is_stack` is true for `stack deploy` and false for `up`.
 pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mut Vec<Error>) {
     for (key, node) in &project.networks {
         let fields = Fields::new(node, format!("networks.{key}"));
         let name = fields.text("name").unwrap_or_else(|| key.clone());
         if fields.flag("external") {
-            // What an external network is like was said where it was made.
+            // An external network was configured when it was created, so these keys have no effect.
             for key in
                 ["driver", "driver_opts", "ipam", "internal", "attachable", "labels", "enable_ipv4", "enable_ipv6"]
             {
@@ -29,7 +29,7 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mu
             stack.external_networks.push(name);
         } else {
             let mut spec = network(project, key, name, &fields, errors);
-            // As in Docker: any container on the node may join a Compose network, but not a stack's.
+            // As in Docker, a Compose network is attachable by default, but a stack network is not.
             spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(!is_stack);
             if fields.text("driver").as_deref() == Some("overlay") && !spec.is_link() {
                 spec.driver = "overlay".into();
@@ -103,7 +103,7 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
     subnets
 }
 
-/// One subnet, and how its addresses are given out.
+/// Translates one IPAM pool. Returns its subnet, and adds its range, gateway and auxiliary addresses to `ipam`.
 fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSubnet> {
     let subnet: Option<IpSubnet> = parsed(pool, "subnet", errors);
     let range: Option<IpSubnet> = parsed(pool, "ip_range", errors);
@@ -127,7 +127,7 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
         (false, _, false) => pool.invalid("subnet", format!("{subnet} is IPv6: set enable_ipv6: true"), errors),
         _ => {}
     }
-    // The first and the last address are nobody's.
+    // The first and last addresses of a subnet are reserved.
     let usable =
         |address: IpAddr| subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size());
     match range {
@@ -163,7 +163,7 @@ fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
     text.parse().map_err(|error| fields.invalid(key, format!("{text:?}: {error}"), errors)).ok()
 }
 
-/// How the service's containers are connected; the network with the default route first.
+/// Returns the network mode of the service's containers. The network that provides the default route is listed first.
 pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> NetworkMode {
     let networks = fields.take("networks").and_then(Node::as_map);
     let links = links(fields);
@@ -206,7 +206,7 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
         })
         .collect();
     attachments.sort_by(|a, b| a.0.cmp(&b.0));
-    // As Compose: the service's address is that of its network with the highest priority.
+    // As in Compose, the service-level MAC address applies to the network with the highest priority.
     if let (Some(mac), Some((_, first))) =
         (mac, attachments.iter_mut().min_by_key(|((_, priority, key), _)| (*priority, key.clone())))
     {
@@ -220,14 +220,16 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
     NetworkMode::Networks(attachments.into_iter().map(linked).collect())
 }
 
-/// Names that the service alone has for others; a link without an alias says only what every service of the network knows.
+/// Returns the link aliases, which only this service can resolve. Links without an alias are skipped, because every
+/// service on the network already resolves those names.
 fn links(fields: &Fields) -> BTreeMap<String, String> {
     let texts = fields.texts("links").into_iter().chain(fields.texts("external_links"));
     let links = texts.filter_map(|text| text.split_once(':').map(|(name, alias)| (alias.to_owned(), name.to_owned())));
     links.filter(|(alias, name)| alias != name).collect()
 }
 
-/// Order: gateway priority, then priority, then name, as Docker chooses the default route.
+/// Sort key for network attachments: gateway priority, then priority, then name. Docker chooses the default route in
+/// this order.
 type Order = (Reverse<i64>, Reverse<i64>, String);
 
 fn attachment(project: &Project, key: &str, fields: Fields, errors: &mut Vec<Error>) -> (Order, AttachmentSpec) {
@@ -260,7 +262,7 @@ fn attachment(project: &Project, key: &str, fields: Fields, errors: &mut Vec<Err
     ((Reverse(gateway), Reverse(priority), key.to_owned()), spec)
 }
 
-/// `interface_name` and `driver_opts` of a service on a network.
+/// Translates the `interface_name` and `driver_opts` of a network attachment.
 fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions {
     let mut options = EndpointOptions::default();
     for (key, value) in fields.strings("driver_opts") {
@@ -297,7 +299,8 @@ fn mac_address(fields: &Fields, errors: &mut Vec<Error>) -> Option<model::MacAdd
     text.parse().map_err(|error| fields.invalid("mac_address", format!("{error}"), errors)).ok()
 }
 
-/// A published port leads by way of the host, as packets of containers on a device of its own do not.
+/// Rejects published ports on a service that is attached only to macvlan or ipvlan networks. Published ports are
+/// forwarded by the host, and traffic on those networks bypasses the host.
 pub fn check_way_in(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: &mut Vec<Error>) {
     let attachments = spec.network.attachments();
     let network = |name: &str| stack.networks.iter().find(|network| network.name == name);
@@ -309,7 +312,7 @@ pub fn check_way_in(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: 
     }
 }
 
-/// The published ports.
+/// Translates the service's published ports.
 pub fn ports(fields: &Fields, errors: &mut Vec<Error>) -> Vec<PortSpec> {
     let mut ports = Vec::new();
     for (index, node) in fields.list("ports").iter().enumerate() {
@@ -323,7 +326,7 @@ pub fn ports(fields: &Fields, errors: &mut Vec<Error>) -> Vec<PortSpec> {
     ports
 }
 
-/// `8000-8010`: one port of them is chosen.
+/// Parses a host port range such as `8000-8010`, from which one port is chosen.
 fn range(text: &str) -> Option<PortRange> {
     let (first, last) = text.split_once('-')?;
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
@@ -331,7 +334,7 @@ fn range(text: &str) -> Option<PortRange> {
 }
 
 fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
-    // For tools beside Orca; nothing acts on it.
+    // `app_protocol` is only a hint for other tools.
     fields.take("app_protocol");
     let name = fields.text("name");
     let snat = fields.chooses("x-orca-source", "client", "snat", errors);

@@ -1,4 +1,4 @@
-//! Restart policy, health check, logging and `deploy`.
+//! Translates the restart policy, health check, logging and `deploy` settings.
 
 use model::{
     Balancing, EndpointMode, FailureAction, HealthTest, Healthcheck, LogConfig, LogDriver, LogError, RestartCondition,
@@ -9,7 +9,7 @@ use super::fields::Fields;
 use crate::error::Error;
 use crate::node::Node;
 
-/// `deploy.restart_policy`, else `restart`.
+/// Returns the restart policy from `deploy.restart_policy`, or from `restart` if that is not set.
 pub fn restart(fields: &Fields, errors: &mut Vec<Error>) -> RestartPolicy {
     let mut policy = RestartPolicy::default();
     if let Some(text) = fields.text("restart") {
@@ -64,7 +64,7 @@ pub fn restart(fields: &Fields, errors: &mut Vec<Error>) -> RestartPolicy {
     policy
 }
 
-/// The health check; `disable: true` and `test: [NONE]` switch the image's off.
+/// Translates `healthcheck`. `disable: true` and `test: [NONE]` disable the image's health check.
 pub fn healthcheck(fields: &Fields, errors: &mut Vec<Error>) -> Option<Healthcheck> {
     let check = fields.nested("healthcheck")?;
     let disabled = check.flag("disable");
@@ -92,7 +92,7 @@ pub fn healthcheck(fields: &Fields, errors: &mut Vec<Error>) -> Option<Healthche
     Some(spec)
 }
 
-/// The log driver and its options; without one, the node's.
+/// Translates the log driver and its options. Without a driver, the node's default is used.
 pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
     let Some(logging) = fields.nested("logging") else { return LogConfig::default() };
     let driver = match logging.text("driver").as_deref().map(LogDriver::parse) {
@@ -118,13 +118,13 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
     log
 }
 
-/// What `deploy` says of the service as a whole.
+/// Applies the service-level settings of `deploy` to `spec`.
 pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
     if rolls {
         (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
     }
     let Some(deploy) = fields.nested("deploy") else { return };
-    // Read where they belong: in the number of replicas, `restart` and `resources`.
+    // These keys are translated together with the replica count, the restart policy and the resources.
     for key in ["replicas", "restart_policy", "resources"] {
         deploy.take(key);
     }
@@ -166,7 +166,7 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
             section.invalid("failure_action", "a way back that fails can pause or continue", errors);
         }
         section.finish(errors);
-        // Else the user is told that it is of no use (`only_for_stacks`).
+        // Otherwise the section has no effect, and `only_for_stacks` warns the user.
         if rolls {
             *slot = Some(config);
         }

@@ -1,4 +1,5 @@
-//! What is not run as containers but by programs beside Orca: services with a `provider`, and `models`.
+//! Translates the parts of a project that external programs handle instead of containers: `provider` services and
+//! `models`.
 
 use std::collections::BTreeMap;
 
@@ -13,46 +14,46 @@ use crate::project::Project;
 use crate::service::Service;
 use crate::validate::dependency_order;
 
-/// Why models are refused where nobody runs them.
+/// The hint for rejecting `models` when no model runner is available.
 const NO_MODELS: &str = "it needs the model runner's program: docker-model, in PATH or among Docker's CLI plug-ins";
 
-/// A service that a program provides.
+/// A service that a provider plugin manages instead of containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
-    /// The service's key.
+    /// The service's key in the Compose file.
     pub service: String,
-    /// Which program.
+    /// The provider `type`, which names the executable to run.
     pub kind: String,
-    /// What it is given, in the file's order.
+    /// Options passed to the provider, in file order.
     pub options: Vec<(String, Vec<String>)>,
-    /// Services with containers that it depends on, and what must be so of them.
+    /// The container services that this service depends on, with the condition that each must meet.
     pub needs: Vec<(String, DependencyCondition)>,
 }
 
-/// A model that services use.
+/// An AI model that services use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Model {
-    /// Its key in the file.
+    /// The model's key in the Compose file.
     pub key: String,
-    /// What to pull.
+    /// The model reference to pull.
     pub model: String,
-    /// Tokens that it takes into account.
+    /// Context window size, in tokens.
     pub context_size: Option<i64>,
-    /// Arguments of what runs it.
+    /// Arguments passed to the inference engine.
     pub runtime_flags: Vec<String>,
 }
 
-/// Environments by service.
+/// Environment variables, keyed by service name.
 pub type Variables = BTreeMap<String, BTreeMap<String, String>>;
 
 pub fn is_provided(project: &Project, name: &str) -> bool {
     project.service(name).is_some_and(|service| service.node.get("provider").is_some())
 }
 
-/// The provided services among those that these options choose, those that others depend on first.
+/// Returns the provider services that `options` selects, in dependency order.
 ///
 /// # Errors
-/// A service that doesn't exist, a dependency cycle.
+/// Fails on an unknown service or a dependency cycle.
 pub fn providers(project: &Project, options: &TranslateOptions) -> Result<Vec<Provider>, Errors> {
     let mut project = project.clone();
     profiles::select(&mut project, &options.services, !options.no_deps)?;
@@ -77,7 +78,7 @@ fn texts(node: &Node) -> Vec<String> {
     items.iter().filter_map(Node::as_str).map(str::to_owned).collect()
 }
 
-/// Refuses what a service without containers cannot have.
+/// Rejects the attributes that a provider service cannot have, because it has no containers.
 pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>) {
     for key in ["provider", "depends_on", "profiles", "develop", "networks"] {
         fields.take(key);
@@ -97,10 +98,11 @@ pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>)
     fields.finish_with(Some("a provider's service has no container"), errors);
 }
 
-/// What the containers of a service depend on: of a provided service, which has none, what that one depends on.
+/// Returns the container services that `service` depends on. A dependency on a provider service is replaced by that
+/// service's dependencies.
 pub fn dependencies(project: &Project, service: Service) -> BTreeMap<String, Dependency> {
     let mut found = BTreeMap::new();
-    // The project has no cycles.
+    // This loop terminates because the project has no dependency cycles.
     let mut open: Vec<(String, Dependency)> = own(service);
     while let Some((name, dependency)) = open.pop() {
         match project.service(&name).filter(|_| is_provided(project, &name)) {
@@ -116,7 +118,7 @@ fn own(service: Service) -> Vec<(String, Dependency)> {
     service.dependencies().map(|(name, dependency)| (name.to_owned(), dependency)).collect()
 }
 
-/// The services with containers that depend on a provided one, also through others.
+/// Returns the container services that depend on the provider service `provided`, directly or transitively.
 pub fn all_dependents(project: &Project, provided: &str) -> Vec<String> {
     let mut found = vec![provided.to_owned()];
     let depends = |service: &Service, found: &[String]| {
@@ -130,13 +132,13 @@ pub fn all_dependents(project: &Project, provided: &str) -> Vec<String> {
     found
 }
 
-/// The services that depend on a provided one, whose variables they get.
+/// Returns the direct dependents of the provider service `provided`, which receive its variables.
 pub fn dependents<'a>(project: &'a Project, provided: &str) -> Vec<&'a str> {
     let depends = |service: &Service| service.dependencies().any(|(name, _)| name == provided);
     project.services().filter(depends).map(|service| service.name).collect()
 }
 
-/// The models in use.
+/// Returns the models in use.
 pub fn models(project: &Project) -> Vec<Model> {
     let model = |(key, node): (&String, &Node)| Model {
         key: key.clone(),
@@ -147,7 +149,7 @@ pub fn models(project: &Project) -> Vec<Model> {
     project.models.iter().map(model).collect()
 }
 
-/// What services learn of the models that they use: where they answer, and what they are called.
+/// Returns the environment variables that give each service the endpoint and name of the models it uses.
 pub fn model_variables(project: &Project, endpoint: &str) -> Variables {
     let mut variables = Variables::new();
     for service in project.services() {
@@ -166,11 +168,11 @@ pub fn model_variables(project: &Project, endpoint: &str) -> Variables {
     variables
 }
 
-/// Refuses models where nobody runs them.
+/// Validates the `models` section, and rejects every model if no model runner is available.
 pub fn check_models(project: &Project, are_run: bool, errors: &mut Vec<Error>) {
     for (key, node) in &project.models {
         let fields = Fields::new(node, format!("models.{key}"));
-        // The resource's name is for people; Compose gives it to nobody.
+        // `name` is only descriptive. Compose does not pass it to anything.
         for key in ["name", "model", "context_size", "runtime_flags"] {
             fields.take(key);
         }

@@ -1,4 +1,4 @@
-//! What becomes of each attribute of a project: `orca compose config --report`.
+//! Reports whether each attribute of a project is supported, for `orca compose config --report`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use crate::files::Files;
 use crate::node::{Map, Node, Span};
 use crate::project::Project;
 
-/// Attributes of a service that its containers aren't made from, and what reads them.
+/// Service attributes that are not part of the container spec, each with a description of its effect.
 pub const ELSEWHERE: [(&str, &str); 10] = [
     ("attach", "whose output up shows"),
     ("build", "the image that compose build, up, create and run make"),
@@ -29,14 +29,14 @@ pub const ELSEWHERE: [(&str, &str); 10] = [
     ("scale", "the number of containers"),
 ];
 
-/// What becomes of one attribute.
+/// How Orca handles one attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Carried out.
+    /// The attribute is supported.
     Carried,
-    /// Carried out elsewhere than in containers.
+    /// The attribute is supported, but is not part of the container spec. Contains a description of its effect.
     Elsewhere(&'static str),
-    /// Refused, with the error's words.
+    /// The attribute is rejected. Contains the error message.
     Refused(String),
 }
 
@@ -50,16 +50,16 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// One attribute of the project.
+/// The report entry for one attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Its key path, such as `services.web.ports`.
+    /// The attribute's key path, such as `services.web.ports`.
     pub path: String,
-    /// What becomes of it.
     pub outcome: Outcome,
 }
 
-/// What of a service's `deploy` says how tasks give way, which only those of stacks do one after the other; and where it stands.
+/// Returns the key paths and positions of a service's `update_config` and `rollback_config`. They apply only to stacks,
+/// which have rolling updates.
 fn of_stacks<'a>(name: &'a str, service: &'a Node) -> impl Iterator<Item = (String, Span)> + use<'a> {
     ["update_config", "rollback_config"].into_iter().filter_map(move |key| {
         let node = service.at(&["deploy", key]).filter(|node| !node.is_null())?;
@@ -67,7 +67,7 @@ fn of_stacks<'a>(name: &'a str, service: &'a Node) -> impl Iterator<Item = (Stri
     })
 }
 
-/// What the user of a project is to know of attributes that are for stacks.
+/// Returns a warning if the project sets attributes that apply only to stacks.
 pub fn only_for_stacks(project: &Project) -> Option<Warning> {
     let found = project.services().flat_map(|service| of_stacks(service.name, service.node));
     let (paths, places): (Vec<String>, Vec<Span>) = found.unzip();
@@ -76,8 +76,8 @@ pub fn only_for_stacks(project: &Project) -> Option<Warning> {
     places.first().map(|at| Warning::new(*at, message).locate(&project.sources))
 }
 
-/// Every attribute of every service and resource in use, in the order of the canonical form, and what [`super::translate`] makes
-/// of it. What is refused below an attribute has rows of its own.
+/// Reports how [`super::translate`] handles every attribute of every service and resource in use, in canonical order.
+/// Each rejected nested key gets a separate row.
 pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Vec<Row> {
     let mut selected = project.clone();
     let errors = match stack(&mut selected, options, files) {
@@ -146,7 +146,7 @@ fn of_resource(section: &str, name: &str, node: &Node, refused: &mut BTreeMap<St
     rows
 }
 
-/// The key path that an error is about.
+/// Returns the key path that an error refers to.
 fn path(error: &Error) -> Option<String> {
     match error {
         Error::Unsupported { path, .. } | Error::Invalid { path, .. } | Error::Type { path, .. } => Some(path.clone()),

@@ -1,4 +1,4 @@
-//! Limits and reservations, which Compose lets users say in two places.
+//! Translates resource limits and reservations, which can be set on the service or under `deploy.resources`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::node::Node;
 
 const NANO: f64 = 1e9;
 
-/// The service's limits and reservations, and the devices among the latter. Where both places say something they say the same.
+/// Returns the service's limits and reservations, and its reserved devices. Validation has already checked that values
+/// set in both locations are equal.
 pub fn all(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRequest>) {
     let mut limits = Limits {
         nano_cpus: nano_cpus(fields, "cpus", errors).filter(|cpus| *cpus > 0),
@@ -54,7 +55,7 @@ pub fn all(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRe
     (Resources { limits, reservations }, requests)
 }
 
-/// So many of each kind.
+/// Returns the reserved count of each kind of generic resource.
 fn generic_resources(section: &Fields, errors: &mut Vec<Error>) -> BTreeMap<String, u64> {
     let mut generic = BTreeMap::new();
     for (index, node) in section.list("generic_resources").iter().enumerate() {
@@ -76,7 +77,7 @@ fn generic_resources(section: &Fields, errors: &mut Vec<Error>) -> BTreeMap<Stri
     generic
 }
 
-/// Requests for devices that the node chooses.
+/// Translates requests for devices that the node selects, such as GPUs.
 pub fn device_requests(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Vec<DeviceRequest> {
     let mut requests = Vec::new();
     for (index, node) in fields.list(key).iter().enumerate() {
@@ -102,7 +103,7 @@ fn nano_cpus(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Opt
     Some((cpus * NANO).round() as u64)
 }
 
-/// A number of which 0 means that there is none.
+/// Reads a non-negative integer. Returns `None` for 0, which means unset.
 fn unsigned(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Option<u64> {
     let number = fields.integer(key)?;
     match u64::try_from(number) {
@@ -136,7 +137,7 @@ fn rates(section: &Fields, key: &'static str, number: &'static str, errors: &mut
     for (index, node) in section.list(key).iter().enumerate() {
         let device = Fields::new(node, format!("{}[{index}]", section.path(key)));
         let path = device.text("path").unwrap_or_default();
-        // Rates are sizes, and so stand as text; weights are numbers.
+        // In the canonical form, rates are sizes and therefore strings, while weights are integers.
         let rate = device.bytes(number).or_else(|| device.integer(number).and_then(|rate| u64::try_from(rate).ok()));
         if rate.is_none() {
             device.invalid(number, "expected a number", errors);

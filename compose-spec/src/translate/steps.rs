@@ -1,7 +1,9 @@
-//! `pre_start`: containers of their own that run to their end, one after the other, before any container of their service starts.
+//! Translates `pre_start` hooks: init containers that run to completion, in order, before any container of their
+//! service starts.
 //!
-//! Each step is a service of the stack which the next one, and after the last its service, waits for: so it is started,
-//! resumed, waited for and refused as every other. It runs anew when what its service is made from changes.
+//! Each hook becomes a service of the stack. Each hook depends on the previous one, and the owning service depends on
+//! the last. Hooks are therefore started, resumed, awaited and validated like any other service. A hook runs again when
+//! the configuration of its service changes.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +17,10 @@ use crate::error::Error;
 use crate::project::Project;
 use crate::service::Service;
 
-/// Docker Compose's label of a container that is a step.
+/// The label that Docker Compose sets on hook containers.
 const HOOK_LABEL: &str = "com.docker.compose.hook";
 
-/// The steps of a service in their order; the service is made to wait for them.
+/// Returns one service for each `pre_start` hook, in order, and makes `spec` depend on the last one.
 pub fn of(project: &Project, service: Service, spec: &mut ServiceSpec, errors: &mut Vec<Error>) -> Vec<ServiceSpec> {
     let mut steps: Vec<ServiceSpec> = Vec::new();
     for (index, node) in service.list(&["pre_start"]).iter().enumerate() {
@@ -52,7 +54,7 @@ fn completed() -> Dependency {
     Dependency { condition, restart: false, required: true }
 }
 
-/// One run for all replicas; none for none.
+/// Returns the mode of a hook service: one replica, or zero if the owning service has no replicas.
 fn once(mode: ServiceMode) -> ServiceMode {
     ServiceMode::Replicated { replicas: mode.slots().unwrap_or(1).min(1) }
 }
@@ -68,7 +70,7 @@ fn container(
         let hint = "a step runs once for the service; what each container needs belongs to its own command";
         hook.refuse("per_replica", Some(hint), errors);
     }
-    // The canonical form has the service's image where the step names none.
+    // The canonical form fills in the service's image if the hook does not specify one.
     let other = hook.text("image").filter(|image| Some(image.as_str()) != service.image());
     let user = hook.text("user").or_else(|| own.user.clone().filter(|_| other.is_none()));
     let mut env = own.env.clone();
@@ -99,7 +101,7 @@ fn container(
     }
 }
 
-/// Whether all containers of a service see the same files there.
+/// Returns whether all containers of a service see the same files in this mount.
 fn is_shared(mount: &Mount) -> bool {
     match &mount.source {
         MountSource::Volume { name, .. } => name.is_some(),
@@ -108,7 +110,8 @@ fn is_shared(mount: &Mount) -> bool {
     }
 }
 
-/// Compose's own labels, so that the step is found with its service and differs when that one does.
+/// Returns the service's Compose labels plus the hook label, so that the hook is listed with its service and changes
+/// whenever the service does.
 fn labels(own: &ContainerSpec) -> BTreeMap<String, String> {
     let is_composes = |key: &str| key.starts_with("com.docker.compose.") && key != "com.docker.compose.depends_on";
     let kept = own.labels.iter().filter(|(key, _)| is_composes(key));
@@ -117,7 +120,7 @@ fn labels(own: &ContainerSpec) -> BTreeMap<String, String> {
     labels
 }
 
-/// The service's networks, but neither its names nor its fixed addresses there.
+/// Returns the service's networks without its aliases and static addresses.
 fn network(network: &NetworkMode) -> NetworkMode {
     let NetworkMode::Networks(attachments) = network else { return network.clone() };
     let attachments = attachments.iter().cloned().map(|mut attachment| {

@@ -185,7 +185,7 @@ services:
     assert_eq!((update.failure_action.word(), update.delay.as_secs()), ("rollback", 2));
     assert_eq!(a.rollback, Some(model::UpdateConfig::default()));
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
-    // A project is told that it has no use for this.
+    // Outside a stack, the update settings have no effect and produce a warning.
     assert_eq!(self::stack(text).services[0].update, None);
     let told = only_for_stacks(&project(text).unwrap()).unwrap().to_string();
     let paths = "services.a.deploy.update_config, services.other.deploy.rollback_config: for stacks";

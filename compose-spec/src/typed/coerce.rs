@@ -1,4 +1,4 @@
-//! Brings a tree into its [`Shape`].
+//! Coerces a tree to its [`Shape`].
 
 use super::Shape;
 use super::scalars;
@@ -6,10 +6,10 @@ use crate::error::{Error, Errors};
 use crate::node::{Map, Node, Value};
 use crate::path::Path;
 
-/// Coerces the model in place.
+/// Coerces the model to `shape` in place.
 ///
 /// # Errors
-/// Every value that doesn't have its attribute's form.
+/// Reports every value that cannot be converted.
 pub fn coerce(model: &mut Node, shape: &'static Shape) -> Result<(), Errors> {
     let mut errors = Vec::new();
     shaped(model, shape, &Path::ROOT, &mut errors);
@@ -50,13 +50,13 @@ fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &Path
         shaped(child, shape, &path.key(name), errors);
         !is_zero(child, shape)
     });
-    // A command that is absent is null: the image's.
+    // An absent command becomes null, which selects the image's default.
     for (name, _) in fields.iter().filter(|(_, shape)| matches!(shape, Shape::Command)) {
         map.entry((*name).to_owned()).or_insert_with(|| Node::new(Value::Null, span));
     }
 }
 
-/// Whether an attribute is left out because it says nothing.
+/// Returns whether an attribute has its zero value and is therefore omitted.
 fn is_zero(node: &Node, shape: &Shape) -> bool {
     match (shape, &node.value) {
         (Shape::Same(shape), _) => is_zero(node, shape),
@@ -84,7 +84,7 @@ fn is_zero(node: &Node, shape: &Shape) -> bool {
     }
 }
 
-/// The tree without the `x-…` keys of its objects, but for the top level's.
+/// Returns a copy of the tree without `x-…` extension keys, except those at the top level.
 pub fn without_extensions(node: &Node, shape: &'static Shape) -> Node {
     let mut out = node.clone();
     strip(&mut out, shape, true);

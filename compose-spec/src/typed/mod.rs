@@ -1,7 +1,8 @@
-//! One representation per attribute: sizes as byte strings, durations as Go prints them, mappings of strings.
+//! Converts each attribute to a single representation: sizes as strings of bytes, durations in Go's format, and
+//! mappings with string values.
 //!
-//! [`shape`] and [`service`] say which attribute has which representation, [`coerce`] brings a model into it, and leaves
-//! out what has its zero value. What stands in the tree afterwards is what `config` prints and what `translate` reads.
+//! [`shape`] and [`service`] define the representation of each attribute. [`coerce`] converts a model to it and drops
+//! zero values. The resulting tree is what `config` prints and `translate` reads.
 
 mod coerce;
 mod scalars;

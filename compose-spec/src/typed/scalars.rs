@@ -1,11 +1,11 @@
-//! One value into its representation.
+//! Coerces individual values to their canonical representation.
 
 use super::{Shape, shellwords, units};
 use crate::error::Error;
 use crate::node::{Map, Node, Span, Value};
 use crate::path::Path;
 
-/// The value that `node` has in the given shape.
+/// Converts the value of `node` to the representation of `shape`.
 pub fn value(node: &Node, shape: &Shape, path: &Path) -> Result<Value, Error> {
     let refused = |reason: String| Error::invalid(node.span, path, reason);
     match shape {
@@ -79,7 +79,7 @@ fn int(value: i64) -> Value {
     Value::Int(value.into())
 }
 
-/// Numbers of CPUs have the precision of a 32-bit float, as in the reference.
+/// Parses a CPU count, rounded to 32-bit float precision as in compose-go.
 fn cpus(node: &Node, path: &Path) -> Result<Value, Error> {
     match float(node, path)? {
         Value::Float(value) => {
@@ -97,7 +97,7 @@ fn bytes(node: &Node, path: &Path) -> Result<i64, Error> {
     }
 }
 
-/// `0440`, `"0440"` and 288 are all the mode 0440.
+/// Parses a file mode. `0440`, `"0440"` and 288 all yield the mode 0440.
 fn mode(node: &Node, path: &Path) -> Result<Value, Error> {
     let bits = match &node.value {
         Value::String(text) => i64::from_str_radix(text, 8)
@@ -122,7 +122,8 @@ fn texts(node: &Node, path: &Path) -> Result<Value, Error> {
     items.iter().enumerate().map(item).collect::<Result<_, Error>>().map(Value::List)
 }
 
-/// `{K: V}` and `[K=V]` as a mapping of strings; null values stay, or become empty.
+/// Converts `{K: V}` or `[K=V]` to a mapping of strings. Null values are kept if `keep_null` is set, and otherwise
+/// become empty strings.
 fn mapping(node: &Node, path: &Path, keep_null: bool) -> Result<Value, Error> {
     let mut out = Map::new();
     let mut put = |key: &str, value: Option<String>, place: (Span, Span)| {
@@ -195,7 +196,7 @@ fn health_test(node: &Node, path: &Path) -> Result<Value, Error> {
     }
 }
 
-/// Extra hosts as sorted `HOST=IP`.
+/// Converts `extra_hosts` to a sorted list of `HOST=IP` strings.
 fn hosts(node: &Node, path: &Path) -> Result<Value, Error> {
     let mut lines: Vec<(String, String, Span)> = Vec::new();
     match &node.value {
@@ -248,7 +249,7 @@ fn ulimit(node: &Node, path: &Path) -> Result<Value, Error> {
     Ok(Value::Map(out))
 }
 
-/// `all` is -1.
+/// Parses a device count. `all` becomes -1.
 fn device_count(node: &Node, path: &Path) -> Result<Value, Error> {
     match &node.value {
         Value::String(word) if word.eq_ignore_ascii_case("all") => Ok(Value::Int(-1)),

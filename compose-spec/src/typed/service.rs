@@ -1,8 +1,8 @@
-//! The shape of a project.
+//! The [`Shape`] of every attribute of a project.
 
 use super::Shape::{self, *};
 
-/// The whole model.
+/// The shape of the top-level model.
 pub static PROJECT: Shape = Object(&[
     ("name", Text),
     ("services", Map(&SERVICE)),

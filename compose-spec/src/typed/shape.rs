@@ -1,31 +1,31 @@
-//! The representations that attributes have.
+//! The canonical representations of attribute values.
 
-/// How a value is represented.
+/// The canonical representation of a value.
 #[derive(Debug)]
 pub enum Shape {
     Text,
     Flag,
-    /// A boolean whose `false` is printed.
+    /// A boolean that is printed even if it is `false`.
     OptionalFlag,
-    /// A boolean of which only `false` is printed.
+    /// A boolean that defaults to `true` and is printed only if it is `false`.
     OptOut,
     Integer,
-    /// An integer whose 0 is printed.
+    /// An integer that is printed even if it is 0.
     OptionalInteger,
     Float,
     /// A number of CPUs.
     Cpus,
     Bytes,
     Duration,
-    /// A duration whose 0 is printed.
+    /// A duration that is printed even if it is 0.
     OptionalDuration,
     /// Permission bits, as an octal string.
     Mode,
-    /// A list of strings; one string is a list of one.
+    /// A list of strings. A single string becomes a one-item list.
     Texts,
-    /// A mapping whose null values stay null.
+    /// A mapping of strings that preserves null values.
     Environment,
-    /// A mapping of strings; null is the empty string.
+    /// A mapping of strings in which null becomes the empty string.
     Labels,
     MultiOptions,
     Command,
@@ -35,7 +35,7 @@ pub enum Shape {
     Ulimit,
     DeviceCount,
     List(&'static Shape),
-    /// A mapping with free keys, whose values may be null.
+    /// A mapping with user-defined keys, whose values may be null.
     Map(&'static Shape),
     Object(&'static [(&'static str, Shape)]),
     Same(&'static Shape),

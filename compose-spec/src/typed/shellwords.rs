@@ -1,10 +1,11 @@
-//! Splitting a command into words as the reference loader does: a shell's quotes, without running one.
+//! Splits a command line into arguments like compose-go, with shell quoting rules but without running a shell.
 
-/// Words of `line`. Quotes group, a backslash takes the next character as it is, but not within single quotes; text in
-/// `` `…` `` and `$(…)` stays together. At `;`, `&`, `|`, `<` and `>` the command ends, as they mean something only to a shell.
+/// Splits `line` into arguments. Quotes group text, and a backslash escapes the next character except inside single
+/// quotes. Text in `` `…` `` or `$(…)` is not split. Parsing stops at `;`, `&`, `|`, `<` and `>`, which only a shell
+/// can interpret.
 ///
 /// # Errors
-/// A quote, bracket or backslash that nothing follows, and a bracket without `$`.
+/// Fails on an unterminated quote or parenthesis, a trailing backslash, or a parenthesis without `$`.
 pub fn split(line: &str) -> Result<Vec<String>, String> {
     let invalid = || format!("invalid command line string {line:?}");
     let mut words = Vec::new();

@@ -1,8 +1,8 @@
-//! Durations and sizes as Go and Docker write them.
+//! Parses and formats durations and sizes in the syntax of Go and Docker.
 
 use std::time::Duration;
 
-/// Reads `1h30m`, `1.5s`, `500ms`, also `d` and `w`; nanoseconds.
+/// Parses a duration such as `1h30m`, `1.5s` or `500ms` into nanoseconds. Also accepts the units `d` and `w`.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     let invalid = || format!("invalid duration {text:?}");
     let (negative, mut rest) = match text.strip_prefix('-') {
@@ -44,7 +44,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     Ok(if negative { -nanos } else { nanos })
 }
 
-/// Nanoseconds as Go's `time.Duration` prints them: `1m30s`, `1.5s`, `0s`.
+/// Formats nanoseconds like Go's `time.Duration`: `1m30s`, `1.5s`, `0s`.
 pub fn duration_text(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let nanos = nanos.unsigned_abs();
@@ -69,13 +69,14 @@ pub fn duration_text(nanos: i64) -> String {
     }
 }
 
-/// A duration that isn't negative.
+/// Parses a duration and rejects negative values.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let nanos = parse_duration(text)?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| format!("duration {text:?} must not be negative"))
 }
 
-/// Reads `64m`, `1gb`, `512`, `1.5GiB`, `1e3`; all units are powers of 1024. -1 is allowed as Docker's "unlimited".
+/// Parses a size such as `64m`, `1gb`, `512`, `1.5GiB` or `1e3` into bytes. All units are powers of 1024. Accepts -1,
+/// which means unlimited in Docker.
 pub fn parse_bytes(text: &str) -> Result<i64, String> {
     let invalid = || format!("invalid size: '{text}'");
     if let Ok(bytes) = text.parse::<i64>() {

@@ -1,4 +1,4 @@
-//! Rules between the attributes of a service, and between services and the resources they name.
+//! Checks consistency among a service's attributes, and between services and the resources they reference.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,11 @@ use crate::project::Project;
 use crate::service::Service;
 use crate::suggest;
 
-/// Checks the enabled part of a project. Those that were `asked` for by name are there whatever their profiles, as they will be.
+/// Checks the enabled services of a project. Services listed in `asked` count as available regardless of their
+/// profiles, because selecting them enables them.
 ///
 /// # Errors
-/// All that is wrong; a dependency cycle only when nothing else is.
+/// Returns all errors found. A dependency cycle is reported only if there are no other errors.
 pub fn consistency(project: &Project, asked: &[String]) -> Result<(), Errors> {
     let mut errors = Vec::new();
     let mut names: HashMap<&str, &str> = HashMap::new();
@@ -82,7 +83,7 @@ fn build(project: &Project, service: Service, errors: &mut Vec<Error>) {
     }
 }
 
-/// What a service names, each where it stands.
+/// The resource names that a service references, each with its node for error positions.
 type Names<'a> = Vec<(&'a str, &'a Node)>;
 
 fn references(project: &Project, asked: &[String], service: Service, errors: &mut Vec<Error>) {
@@ -119,7 +120,8 @@ fn references(project: &Project, asked: &[String], service: Service, errors: &mu
             undefined(node, "depends on undefined service", name, missing_service(project, name));
         }
     }
-    // The other namespaces are dependencies, once they are added; so is this one, but without them.
+    // Normalization turns shared namespaces into dependencies, which were checked above. `network_mode` must be checked
+    // even without normalization.
     let shared = service.text("network_mode").and_then(|mode| mode.strip_prefix("service:"));
     let told = |name: &str| service.dependencies().any(|(other, _)| other == name);
     if let Some(name) = shared.filter(|name| !project.services.contains_key(*name) && !told(name))
@@ -129,7 +131,7 @@ fn references(project: &Project, asked: &[String], service: Service, errors: &mu
     }
 }
 
-/// Why a service isn't there, or which one is probably meant.
+/// Returns a hint for an undefined service: the profile that enables it, or a similar service name.
 fn missing_service(project: &Project, name: &str) -> String {
     match project.disabled.get(name) {
         Some(node) => {
@@ -165,7 +167,7 @@ fn replicas(service: Service, errors: &mut Vec<Error>) {
     }
 }
 
-/// Limits that can be said in two places must be the same in both.
+/// Checks that limits set both on the service and under `deploy.resources` are equal.
 fn distinct_limits(service: Service, errors: &mut Vec<Error>) {
     for (key, section, name) in [
         ("cpus", "limits", "cpus"),

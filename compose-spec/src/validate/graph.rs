@@ -1,4 +1,4 @@
-//! The order that `depends_on` gives.
+//! Orders services by `depends_on`.
 
 use std::collections::HashMap;
 
@@ -11,18 +11,18 @@ enum Mark {
     Done,
 }
 
-/// Refuses services that wait for each other.
+/// Checks that no services depend on each other in a cycle.
 ///
 /// # Errors
-/// [`Error::DependencyCycle`] with the services in the order of waiting.
+/// Returns [`Error::DependencyCycle`] with the chain of services.
 pub fn check_cycles(project: &Project) -> Result<(), Error> {
     dependency_order(project).map(|_| ())
 }
 
-/// Enabled services, each after those it depends on; otherwise sorted by name.
+/// Returns the enabled services in dependency order, with dependencies first. Ties are broken by name.
 ///
 /// # Errors
-/// [`Error::DependencyCycle`].
+/// Returns [`Error::DependencyCycle`] if there is a cycle.
 pub fn dependency_order(project: &Project) -> Result<Vec<&str>, Error> {
     let mut marks: HashMap<&str, Mark> = HashMap::new();
     let mut order = Vec::with_capacity(project.services.len());
@@ -32,7 +32,7 @@ pub fn dependency_order(project: &Project) -> Result<Vec<&str>, Error> {
     Ok(order)
 }
 
-/// Depth first with a stack of its own: chains may be long.
+/// Runs a depth-first search from `from`. Uses an explicit stack, because dependency chains can be long.
 fn visit<'a>(
     project: &'a Project,
     from: &'a str,

@@ -1,4 +1,4 @@
-//! What a schema can't say.
+//! Validation rules that the schema cannot express.
 
 mod consistency;
 mod graph;

@@ -1,14 +1,15 @@
-//! Rules within one resource, checked before anything is resolved; they hold for disabled services too.
+//! Validates individual services and resources before anything is resolved. These rules also apply to disabled
+//! services.
 
 use std::net::IpAddr;
 
 use crate::error::{Error, Errors};
 use crate::node::{Map, Node};
 
-/// Checks a canonical model.
+/// Validates each service and resource of a canonical model.
 ///
 /// # Errors
-/// All that is wrong.
+/// Returns all errors found.
 pub fn structure(model: &Node) -> Result<(), Errors> {
     let mut errors = Vec::new();
     for (name, volume) in entries(model, "volumes") {

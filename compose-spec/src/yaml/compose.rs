@@ -1,4 +1,5 @@
-//! Parser events to nodes. An explicit stack instead of recursion, so that nesting costs heap and not stack.
+//! Builds node trees from parser events. Uses an explicit stack instead of recursion, so that deep nesting cannot
+//! overflow the call stack.
 
 use std::collections::HashMap;
 
@@ -8,20 +9,20 @@ use super::{DEPTH_LIMIT, NODE_BUDGET, scalar};
 use crate::error::Error;
 use crate::node::{Directive, Map, Node, SourceId, Span, Value};
 
-/// A collection whose end hasn't come yet.
+/// A mapping or sequence that is still being parsed.
 struct Frame {
     node: Node,
     anchor: usize,
-    /// The key whose value comes next, in a mapping.
+    /// In a mapping, the key whose value comes next.
     key: Option<(String, Span)>,
-    /// Values of `<<`, in order.
+    /// Values of the merge key `<<`, in order.
     merges: Vec<Node>,
     merge_key: Option<Span>,
-    /// Where `<<` stands, once it came.
+    /// The line of the `<<` key, once it has been seen.
     merged_at: Option<u32>,
 }
 
-/// Whether the scalar that comes is a key.
+/// Whether the next node is a mapping key or a value.
 enum Slot {
     Key,
     Value,
@@ -30,7 +31,7 @@ enum Slot {
 pub struct Composer {
     source: SourceId,
     stack: Vec<Frame>,
-    /// What each anchor names, with its size and depth.
+    /// The node for each anchor ID, with its size and depth.
     anchors: HashMap<usize, (Node, usize, usize)>,
     nodes: usize,
     copied: usize,
@@ -81,7 +82,7 @@ impl Composer {
         }
     }
 
-    /// `at top level` or `in services.web`, the words of errors about keys.
+    /// Describes the current location for errors about keys, such as `at top level` or `in services.web`.
     fn place(&self) -> String {
         let path: Vec<&str> =
             self.stack.iter().filter_map(|frame| frame.key.as_ref().map(|(key, _)| key.as_str())).collect();
@@ -243,7 +244,8 @@ fn directive(tag: &Tag) -> Option<Directive> {
     }
 }
 
-/// Adds what `<<` brings: local keys win wherever they stand, of several sources the earlier one wins.
+/// Merges the value of `<<` into `map`. The mapping's own keys always take precedence, and earlier sources take
+/// precedence over later ones.
 fn expand_merge(map: &mut Map, merged: Node) -> Result<(), Error> {
     let sources = match merged.value {
         Value::Map(_) => vec![merged],

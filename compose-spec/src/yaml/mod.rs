@@ -1,5 +1,5 @@
-//! YAML text to [`Node`] trees, with go-yaml's scalar rules and Compose's own: string keys only, no key twice,
-//! merge keys, `!reset` and `!override`, and a budget that alias bombs can't exceed.
+//! Parses YAML into [`Node`] trees with go-yaml's scalar rules. Supports merge keys, `!reset` and `!override`, rejects
+//! non-string and duplicate keys, and limits alias expansion to stop alias bombs.
 
 mod compose;
 mod scalar;
@@ -10,15 +10,15 @@ mod timestamp;
 use crate::error::Error;
 use crate::node::{Node, SourceId, Span};
 
-/// Most nodes a document may have, and most that aliases may copy.
+/// Maximum number of nodes in a file, and maximum number of nodes that aliases may copy.
 pub const NODE_BUDGET: usize = 400_000;
-/// Deepest nesting a document may have.
+/// Maximum nesting depth of a document.
 pub const DEPTH_LIMIT: usize = 100;
 
-/// The documents of a file, in order. None for an empty file.
+/// Parses a file into its documents, in order. An empty file has no documents.
 ///
 /// # Errors
-/// [`Error::Yaml`], [`Error::DuplicateKey`] and [`Error::NonStringKey`], at their place.
+/// Returns [`Error::Yaml`], [`Error::DuplicateKey`] or [`Error::NonStringKey`], with the position.
 pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => text.strip_prefix('\u{feff}').unwrap_or(text),
@@ -31,7 +31,7 @@ pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
     compose::Composer::new(source).documents(text)
 }
 
-/// Whether `text`, written as a plain scalar, is a string.
+/// Returns whether `text` parses as a string when written as a plain scalar.
 pub fn plain_is_string(text: &str) -> bool {
     matches!(scalar::resolve(text), crate::node::Value::String(same) if same == text)
 }

@@ -1,9 +1,9 @@
-//! Plain scalars to values, the way go-yaml resolves them: YAML 1.2 booleans, YAML 1.1 octals, no sexagesimals.
+//! Resolves plain scalars as go-yaml does: YAML 1.2 booleans, YAML 1.1 octals, and no base-60 numbers.
 
 use super::timestamp;
 use crate::node::Value;
 
-/// The value of an untagged plain scalar.
+/// Resolves an untagged plain scalar to a value.
 pub fn resolve(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
@@ -24,7 +24,7 @@ pub fn resolve(text: &str) -> Value {
         .unwrap_or_else(|| Value::String(text.into()))
 }
 
-/// The value of a scalar tagged with a type of YAML's core schema.
+/// Resolves a scalar that has a YAML core schema tag. Returns `None` if the text is invalid for that tag.
 pub fn tagged(tag: &str, text: &str) -> Option<Value> {
     match (tag, resolve(text)) {
         ("str", _) => Some(Value::String(text.into())),
@@ -62,7 +62,7 @@ fn integer(text: &str) -> Option<Value> {
     Some(if fits { Value::Int(value) } else { Value::Float(value as f64) })
 }
 
-/// `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`, underscores ignored.
+/// Parses `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`, ignoring underscores.
 fn float(text: &str) -> Option<Value> {
     let plain = text.replace('_', "");
     let unsigned = plain.strip_prefix(['-', '+']).unwrap_or(&plain);

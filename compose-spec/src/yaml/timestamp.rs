@@ -1,9 +1,9 @@
-//! Dates and times among plain scalars, in the forms that go-yaml knows: `2001-12-14`, `2001-12-14T21:59:43.10-05:00` (also
-//! with `t`), `2001-12-14 21:59:43.10`.
+//! Parses plain scalars as timestamps in the formats that go-yaml accepts: `2001-12-14`, `2001-12-14T21:59:43.10-05:00`
+//! (also with `t`) and `2001-12-14 21:59:43.10`.
 
 use crate::node::{Timestamp, Value};
 
-/// The value, if `text` is a timestamp.
+/// Parses `text` as a timestamp. Returns `None` if it is not in a timestamp format.
 pub fn parse(text: &str) -> Option<Value> {
     if !text.is_ascii() || text.as_bytes().get(4) != Some(&b'-') {
         return None;
@@ -37,7 +37,7 @@ enum Zone {
     Offset(String),
 }
 
-/// A number of at most `width` digits.
+/// Parses a number of at most `width` digits.
 fn number(text: &str, width: usize) -> Option<u32> {
     let fits = !text.is_empty() && text.len() <= width && text.bytes().all(|byte| byte.is_ascii_digit());
     fits.then(|| text.parse().ok()).flatten()
@@ -58,7 +58,7 @@ fn date(text: &str) -> Option<String> {
     ((1..=days).contains(&day) && parts.next().is_none()).then(|| format!("{year:04}-{month:02}-{day:02}"))
 }
 
-/// `H:M:S[.FRACTION]`, trailing zeros of the fraction dropped.
+/// Parses and normalizes `H:M:S[.FRACTION]`, dropping trailing zeros from the fraction.
 fn clock(text: &str) -> Option<String> {
     let mut parts = text.split(':');
     let (hour, minute, second) = (number(parts.next()?, 2)?, number(parts.next()?, 2)?, parts.next()?);

@@ -1,24 +1,25 @@
-//! Reading on a thread of its own, so that uncompressing and what is done with the result each have a core.
+//! Reads ahead on a separate thread, so that decompression and the consumer of the data run in parallel.
 
 use std::io::{self, Cursor, Read};
 use std::sync::mpsc::{self, Receiver, Sender};
 
-/// Bytes that are handed over at once.
+/// Size of one chunk passed between the threads, in bytes.
 const PIECE: usize = 256 << 10;
-/// How many pieces there are, which bounds how far reading is ahead.
+/// Number of chunk buffers. This limits how far the reading thread can get ahead.
 const PIECES: usize = 8;
 
-/// What another thread has read.
+/// A reader of the chunks that the read-ahead thread has filled.
 pub(crate) struct Ahead {
     full: Receiver<io::Result<Vec<u8>>>,
     used: Sender<Vec<u8>>,
     current: Cursor<Vec<u8>>,
 }
 
-/// Gives `consume` what `source` has, and its error where it has one. When `consume` returns, reading ends, too.
+/// Reads `source` on a separate thread and passes `consume` a reader that yields the same bytes and errors. The thread
+/// stops when `consume` returns.
 ///
 /// # Errors
-/// If no thread can be started.
+/// Fails if the thread cannot be spawned.
 pub(crate) fn read_ahead<T>(mut source: impl Read + Send, consume: impl FnOnce(Ahead) -> T) -> io::Result<T> {
     let ((filled, full), (used, empty)) = (mpsc::channel(), mpsc::channel::<Vec<u8>>());
     let fill = move || {
@@ -40,7 +41,7 @@ pub(crate) fn read_ahead<T>(mut source: impl Read + Send, consume: impl FnOnce(A
     })
 }
 
-/// How many bytes have come before the piece was full, the source at its end, or failed.
+/// Reads until `piece` is full, `source` ends or a read fails. Returns the number of bytes read and the error, if any.
 fn fill(source: &mut impl Read, piece: &mut [u8]) -> (usize, io::Result<()>) {
     let mut count = 0;
     while count < piece.len() {
@@ -63,7 +64,7 @@ impl Read for Ahead {
             }
             let Ok(next) = self.full.recv() else { return Ok(0) };
             let used = std::mem::replace(&mut self.current, Cursor::new(next?));
-            // Nobody takes it once all is read.
+            // The send fails harmlessly once the reading thread has exited.
             let _ = self.used.send(used.into_inner());
         }
     }

@@ -1,4 +1,4 @@
-//! gzip, zstd or nothing, told by the first bytes (RFC 1952, RFC 8878).
+//! Detects gzip (RFC 1952) and zstd (RFC 8878) from the magic bytes, and decompresses them.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -8,7 +8,7 @@ use crate::manifest::{MEDIA_LAYER, MEDIA_LAYER_GZIP, MEDIA_LAYER_ZSTD};
 
 const INPUT_BUFFER: usize = 128 << 10;
 
-/// How a stream is compressed.
+/// The compression format of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
@@ -17,7 +17,7 @@ pub(crate) enum Compression {
 }
 
 impl Compression {
-    /// Reads up to four bytes and tells what follows them; the bytes read are returned.
+    /// Detects the compression from the first four bytes of `source`. Also returns the bytes that were consumed.
     pub(crate) fn detect(source: &mut impl Read) -> io::Result<(Compression, Vec<u8>)> {
         let mut head = Vec::with_capacity(4);
         source.by_ref().take(4).read_to_end(&mut head)?;
@@ -29,7 +29,7 @@ impl Compression {
         Ok((compression, head))
     }
 
-    /// The OCI media type of a layer that is compressed so.
+    /// Returns the OCI media type of a layer with this compression.
     pub(crate) fn layer_media_type(self) -> &'static str {
         match self {
             Compression::None => MEDIA_LAYER,
@@ -39,7 +39,7 @@ impl Compression {
     }
 }
 
-/// Uncompresses a stream.
+/// A reader that decompresses a stream.
 pub(crate) enum Decoder<R: Read> {
     None(BufReader<R>),
     Gzip(Box<MultiGzDecoder<BufReader<R>>>),
@@ -56,13 +56,14 @@ impl<R: Read> Decoder<R> {
         })
     }
 
-    /// Detects the compression of `source` and uncompresses it.
+    /// Detects the compression of `source` and returns a decoder for it.
     pub(crate) fn detect(mut source: R) -> io::Result<Decoder<io::Chain<io::Cursor<Vec<u8>>, R>>> {
         let (compression, head) = Compression::detect(&mut source)?;
         Decoder::new(compression, io::Cursor::new(head).chain(source))
     }
 
-    /// Reads the compressed source to its end, past what the decoder needed, so that verifying readers below it verify.
+    /// Reads the rest of the compressed source, so that an underlying verifying reader reaches EOF and checks its
+    /// digest.
     pub(crate) fn drain(self) -> io::Result<()> {
         let mut rest = match self {
             Decoder::None(source) => source,

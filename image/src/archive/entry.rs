@@ -1,43 +1,43 @@
-//! One archive entry as plain data.
+//! The metadata of an archive entry.
 
-/// What an entry makes.
+/// The file type of an archive entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Directory,
-    /// With this many bytes of content.
+    /// A regular file with its size in bytes.
     File(u64),
-    /// To this target, which may be anything.
+    /// A symlink with its target, which is not validated.
     Symlink(Vec<u8>),
-    /// To the earlier entry of this name.
+    /// A hard link to the earlier entry with this path.
     HardLink(Vec<u8>),
     Fifo,
     CharDevice(u32, u32),
     BlockDevice(u32, u32),
 }
 
-/// An entry's name and metadata.
+/// The path and metadata of an archive entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// As in the archive: not yet safe to use.
+    /// The path as stored in the archive. It is untrusted and not yet validated.
     pub(crate) path: Vec<u8>,
     pub(crate) kind: Kind,
-    /// Permission bits with setuid, setgid and sticky.
+    /// Permission bits, including setuid, setgid and sticky.
     pub(crate) mode: u32,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
-    /// Seconds since the epoch, and nanoseconds.
+    /// Modification time as seconds and nanoseconds since the Unix epoch.
     pub(crate) mtime: (i64, u32),
-    /// Names (such as `security.capability`) and values.
+    /// Extended attributes as pairs of name (such as `security.capability`) and value.
     pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Character devices that give nobody anything: null, zero, full, random, urandom, tty, console, ptmx (Linux's
-/// devices.txt). Root file systems that distributions make have these.
+/// Character devices that grant no privileges: null, zero, full, random, urandom, tty, console and ptmx (see Linux's
+/// `devices.txt`). Root filesystems built by distributions contain them.
 const HARMLESS: [(u32, u32); 8] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)];
 
 impl Kind {
-    /// Whether it is a device node that an archive must not bring along: a disk's, a memory's, or 0:0, which is overlayfs's
-    /// mark for what is deleted.
+    /// Returns whether this is a device node that archives may not contain, such as a disk, memory, or 0:0 (the
+    /// overlayfs whiteout).
     pub(crate) fn is_refused_device(&self) -> bool {
         match self {
             Kind::CharDevice(major, minor) => !HARMLESS.contains(&(*major, *minor)),

@@ -1,4 +1,4 @@
-//! xz and bzip2: people's archives have them, layers of images don't.
+//! Decompresses xz and bzip2, which occur in user-supplied archives but not in image layers.
 
 use std::io::{self, BufReader, Cursor, Read};
 
@@ -7,10 +7,10 @@ use lzma_rust2::XzReader;
 
 use super::proportion::{Counted, Proportionate};
 
-/// The most memory that an archive may ask for, in KiB: `xz -9` needs 65 MiB.
+/// Memory limit of the xz decoder, in KiB. `xz -9` needs 65 MiB.
 const MEMORY_KIB: u32 = 80 << 10;
 
-/// What `source` has when it is uncompressed, if it is compressed as no layer is; else what it has.
+/// Decompresses `source` if it is xz or bzip2. Any other input is passed through unchanged.
 pub(crate) fn familiar<'s>(mut source: impl Read + 's) -> io::Result<Box<dyn Read + 's>> {
     let mut head = Vec::with_capacity(6);
     source.by_ref().take(6).read_to_end(&mut head)?;

@@ -1,5 +1,5 @@
-//! Reading archives that may be hostile: compression found by its magic, tar entries with bounds on everything. And
-//! writing them.
+//! Reads and writes tar archives. Input is untrusted: compression is detected from magic bytes, and all sizes and
+//! counts are limited.
 
 mod ahead;
 mod compression;
@@ -26,38 +26,38 @@ pub(crate) use writer::TarWriter;
 
 use crate::error::Error;
 
-/// How much of an archive is taken before it is refused.
+/// Size limits above which an archive is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Entries of one archive.
+    /// Maximum number of entries in one archive.
     pub entries: u64,
-    /// Bytes of one archive, uncompressed: this also bounds decompression bombs.
+    /// Maximum uncompressed size of one archive, in bytes. This also limits decompression bombs.
     pub bytes: u64,
 }
 
 impl Default for Limits {
-    /// Fewer than a million entries, 64 GiB.
+    /// Allows 999,999 entries and 64 GiB.
     fn default() -> Limits {
         Limits { entries: 999_999, bytes: 64 << 30 }
     }
 }
 
-/// The longest path or link target: Linux's PATH_MAX.
+/// Maximum length of a path or link target (Linux's `PATH_MAX`).
 pub(crate) const PATH_LIMIT: usize = 4096;
-/// The deepest path, in components: deeper trees cost a descriptor a level to walk and remove.
+/// Maximum number of path components. Walking or removing a tree needs one file descriptor per level.
 pub(crate) const DEPTH_LIMIT: usize = 256;
 
-/// Real layers are compressed less than this; only the zeros of a bomb are compressed more.
+/// Maximum compression ratio. Real layers stay below it; only the runs of zeros in a decompression bomb exceed it.
 const RATIO: u64 = 200;
-/// So much is taken however small it was compressed.
+/// Uncompressed size, in bytes, that is accepted regardless of the compression ratio.
 const FREE: u64 = 1 << 30;
 
-/// How many bytes may come of `compressed` ones.
+/// Returns the maximum uncompressed size allowed for `compressed` bytes of input.
 pub(crate) fn most_uncompressed(compressed: u64) -> u64 {
     compressed.saturating_mul(RATIO).max(FREE)
 }
 
-/// Passes through at most `limit` bytes, then fails with [`Error::LimitExceeded`].
+/// A reader that fails with [`Error::LimitExceeded`] after `limit` bytes.
 pub(crate) struct Limited<R> {
     inner: R,
     left: u64,
@@ -80,7 +80,7 @@ impl<R: Read> Read for Limited<R> {
     }
 }
 
-/// The header of an entry that says nothing of who made it, or when.
+/// Returns a reproducible tar header whose UID, GID and mtime are 0.
 pub(crate) fn header(kind: EntryType, mode: u32, size: u64) -> Header {
     let mut header = Header::new_ustar();
     header.set_entry_type(kind);

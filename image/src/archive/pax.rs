@@ -1,12 +1,12 @@
-//! PAX extended header records: `"%d %s=%s\n"` (POSIX pax, "pax Extended Header").
+//! Parses PAX extended header records, `"%d %s=%s\n"` (POSIX pax, "pax Extended Header").
 
 use crate::error::{Error, Result};
 
-/// The most bytes of one extended header: room for many 64 KiB xattrs.
+/// Maximum size of one extended header, in bytes. This fits many 64 KiB xattrs.
 pub(super) const PAX_LIMIT: u64 = 1 << 20;
 pub(super) const XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
 
-/// What extended headers say about the entry that follows them.
+/// Values from extended headers that apply to the next entry.
 #[derive(Debug, Default)]
 pub(super) struct Extensions {
     pub(super) path: Option<Vec<u8>>,
@@ -20,10 +20,10 @@ pub(super) struct Extensions {
 }
 
 impl Extensions {
-    /// Adds the records of one PAX header.
+    /// Parses one PAX header and adds its records.
     ///
     /// # Errors
-    /// [`Error::InvalidArchive`] if a record is malformed.
+    /// Returns [`Error::InvalidArchive`] if a record is malformed.
     pub(super) fn add_pax(&mut self, mut records: &[u8]) -> Result<()> {
         while !records.is_empty() {
             let (key, value, rest) =
@@ -60,7 +60,8 @@ impl Extensions {
     }
 }
 
-/// The first record's key and value, and what follows it. The length counts the whole record, itself included.
+/// Returns the key and value of the first record, and the remaining bytes. A record's length field counts its own
+/// digits too.
 fn split_record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let blank = records.iter().take(20).position(|&b| b == b' ')?;
     let length = usize::try_from(number(&records[..blank])?).ok()?;
@@ -76,7 +77,7 @@ fn number(digits: &[u8]) -> Option<u64> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// Seconds with an optional sign and fraction; digits beyond nanoseconds are cut.
+/// Parses seconds with an optional sign and fraction, truncated to nanoseconds.
 fn timestamp(text: &[u8]) -> Option<(i64, u32)> {
     let (negative, text) = match text.strip_prefix(b"-") {
         Some(rest) => (true, rest),

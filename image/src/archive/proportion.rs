@@ -1,4 +1,4 @@
-//! What comes of compressed bytes, held against how many they are.
+//! Guards against decompression bombs by limiting the compression ratio.
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -7,14 +7,14 @@ use std::rc::Rc;
 use super::most_uncompressed;
 use crate::error::Error;
 
-/// Tells somebody else how much has been read.
+/// A reader that adds the number of bytes read to a shared counter.
 pub(crate) struct Counted<R> {
     inner: R,
     taken: Rc<Cell<u64>>,
 }
 
 impl<R: Read> Counted<R> {
-    /// The reader, and what it has read.
+    /// Wraps `inner`, and returns the reader and its byte counter.
     pub(crate) fn new(inner: R) -> (Self, Rc<Cell<u64>>) {
         let taken = Rc::new(Cell::new(0));
         (Self { inner, taken: Rc::clone(&taken) }, taken)
@@ -29,7 +29,8 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// Fails with [`Error::LimitExceeded`] where `inner` makes more of what was taken than any real archive has.
+/// A reader that fails with [`Error::LimitExceeded`] if the decoder `inner` exceeds the compression ratio of any
+/// legitimate archive.
 pub(crate) struct Proportionate<R> {
     inner: R,
     taken: Rc<Cell<u64>>,

@@ -1,7 +1,7 @@
-//! A streaming tar reader: ustar, GNU long names and PAX, everything bounded.
+//! A streaming tar reader with size limits. Supports ustar, GNU long names and PAX.
 //!
-//! The header blocks are decoded by the `tar` crate; the sequence of extension headers is handled here, because there
-//! their size must be bounded before they are read into memory.
+//! The `tar` crate decodes header blocks. Extension headers are handled here, because their size must be checked before
+//! they are read into memory.
 
 use std::io::{self, Read};
 
@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 
 const BLOCK: usize = 512;
 
-/// Reads entries one after the other; the content of the current one through [`Read`].
+/// Reads tar entries in sequence. The content of the current entry is available through [`Read`].
 pub(crate) struct TarReader<R> {
     inner: R,
     limits: Limits,
     entries: u64,
     taken: u64,
-    /// Bytes of the current entry's content that are still to come, and the padding after them.
+    /// Unread bytes of the current entry's content. `padding` more bytes follow them.
     content_left: u64,
     padding: u64,
 }
@@ -29,7 +29,7 @@ impl<R: Read> TarReader<R> {
         TarReader { inner, limits, entries: 0, taken: 0, content_left: 0, padding: 0 }
     }
 
-    /// Entries read so far, extension headers not counted.
+    /// Returns the number of entries read so far, excluding extension headers.
     pub(crate) fn entries(&self) -> u64 {
         self.entries
     }
@@ -38,11 +38,11 @@ impl<R: Read> TarReader<R> {
         self.inner
     }
 
-    /// The next entry, or `None` where the archive ends.
+    /// Returns the next entry, or `None` at the end of the archive.
     ///
     /// # Errors
-    /// [`Error::InvalidArchive`] or [`Error::InvalidEntry`] if it is malformed, truncated or has what isn't supported,
-    /// [`Error::LimitExceeded`], [`Error::Io`].
+    /// Returns [`Error::InvalidArchive`] or [`Error::InvalidEntry`] if the archive is malformed, is truncated or uses
+    /// an unsupported feature. May also return [`Error::LimitExceeded`] or [`Error::Io`].
     pub(crate) fn next_entry(&mut self) -> Result<Option<Entry>> {
         let mut extensions = Extensions::default();
         let mut extension_headers = 0;
@@ -67,7 +67,7 @@ impl<R: Read> TarReader<R> {
                 EntryType::GNULongName => extensions.path = Some(without_nul(data)),
                 EntryType::GNULongLink => extensions.link = Some(without_nul(data)),
                 EntryType::XHeader => extensions.add_pax(&data)?,
-                // Global records are comments such as git's commit id; Docker passes over them too.
+                // Global headers hold comments such as git's commit ID. Docker ignores them too.
                 _ => {}
             }
         }
@@ -115,7 +115,7 @@ impl<R: Read> TarReader<R> {
         };
         let id = |value: Option<u64>, field: io::Result<u64>, name: &str| -> Result<u32> {
             let value = value.map_or(field, Ok).map_err(|_| malformed(name))?;
-            // chown(2) takes -1 as "unchanged", which leaves the file to root.
+            // chown(2) treats -1 as "unchanged", which would leave the file owned by root.
             u32::try_from(value).map(|id| if id == u32::MAX { 0 } else { id }).map_err(|_| malformed(name))
         };
         let uid = id(extensions.uid, header.uid(), "uid")?;
@@ -129,7 +129,7 @@ impl<R: Read> TarReader<R> {
         };
         let content = match kind {
             Kind::File(size) => size,
-            // Some writers give links the size of what they point to, without content.
+            // Some tar writers record the target's size on a link, although no content follows.
             Kind::HardLink(_) | Kind::Symlink(_) => 0,
             _ => size,
         };
@@ -158,7 +158,8 @@ impl<R: Read> TarReader<R> {
         if skipped < count { Err(truncated()) } else { Ok(()) }
     }
 
-    /// A header block, or `None` at the end: two zero blocks, or simply no more bytes, as GNU tar accepts.
+    /// Reads a header block. Returns `None` at the end of the archive, which is a zero block or, as GNU tar accepts,
+    /// EOF.
     fn read_header(&mut self) -> Result<Option<Header>> {
         let mut header = Header::new_old();
         if !self.read_block(header.as_mut_bytes())? {
@@ -180,7 +181,7 @@ impl<R: Read> TarReader<R> {
         }
     }
 
-    /// Fills `block`; false if there is nothing more at all.
+    /// Fills `block`. Returns false if the input is already at EOF.
     fn read_block(&mut self, block: &mut [u8; BLOCK]) -> Result<bool> {
         let mut filled = 0;
         while filled < BLOCK {
@@ -207,7 +208,7 @@ impl<R: Read> TarReader<R> {
 }
 
 impl<R: Read> Read for TarReader<R> {
-    /// Reads the current entry's content; a truncated archive is an error, not an end.
+    /// Reads the current entry's content. A truncated archive is an error, not EOF.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let want = usize::try_from(self.content_left).unwrap_or(usize::MAX).min(buffer.len());
         if want == 0 {
@@ -225,7 +226,7 @@ impl<R: Read> Read for TarReader<R> {
     }
 }
 
-/// Numeric fields that the writer left empty are 0, as GNU tar and Go's reader take them: mode, uid, gid, size, mtime.
+/// Sets blank mode, uid, gid, size and mtime fields to 0, as GNU tar and Go's reader do.
 fn fill_blank_fields(header: &mut Header) {
     for field in [100..108, 108..116, 116..124, 124..136, 136..148] {
         let field = &mut header.as_mut_bytes()[field];
@@ -250,7 +251,7 @@ fn truncated() -> Error {
     Error::archive("it is truncated")
 }
 
-/// Decoders report truncated input as an unexpected end of file.
+/// Converts a read error to an [`Error`]. Decoders report truncated input as an unexpected EOF.
 fn read_error(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => truncated(),
@@ -274,7 +275,7 @@ mod tests {
         header.set_cksum();
         let last = header.as_bytes().repeat(2);
         let mut reader = TarReader::new(&last[..], Limits::default());
-        // As if all others had been read: their headers are half a gigabyte.
+        // Start just below the limit, because that many real headers would take half a gigabyte.
         reader.entries = 999_998;
         assert!(reader.next_entry().unwrap().is_some());
         assert!(matches!(reader.next_entry(), Err(Error::LimitExceeded { what: "entries", .. })));

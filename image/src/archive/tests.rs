@@ -43,7 +43,7 @@ fn every_truncation_is_an_error_or_a_clean_prefix() {
     for length in 0..bytes.len() - 1024 {
         match all(&bytes[..length], Limits::default()) {
             Err(error) => assert!(error.to_string().contains("archive"), "{error}"),
-            // Where an entry ends on a block, nothing tells that more should follow.
+            // Truncation at a block boundary between entries looks like the end of the archive.
             Ok(entries) => assert!(
                 length % 512 == 0
                     && entries.iter().all(|(entry, content)| entry.kind == Kind::File(content.len() as u64))

@@ -1,4 +1,4 @@
-//! Writing archives: ustar headers, and PAX records for what those cannot hold.
+//! Writes tar archives with ustar headers, and PAX records for values that do not fit in them.
 
 use std::io::{self, Read, Write};
 
@@ -9,13 +9,13 @@ use super::{Entry, Kind};
 use crate::error::{Error, Result};
 
 const BLOCK: u64 = 512;
-/// What the ustar header's fields hold: name and link target, ids, size.
+/// Capacity of the ustar header fields: name and link target, UID and GID, and size.
 const NAME_LIMIT: usize = 100;
 const ID_LIMIT: u64 = 0o777_7777;
 const SIZE_LIMIT: u64 = 0o777_7777_7777;
 const COPY_BUFFER: usize = 128 << 10;
 
-/// Writes entries one after the other.
+/// Writes tar entries in sequence.
 pub(crate) struct TarWriter<W> {
     out: W,
     buffer: Vec<u8>,
@@ -26,10 +26,10 @@ impl<W: Write> TarWriter<W> {
         TarWriter { out, buffer: vec![0; COPY_BUFFER] }
     }
 
-    /// Writes an entry's headers; the content of a file must follow through [`TarWriter::content`].
+    /// Writes the headers of an entry. For a regular file, call [`TarWriter::content`] next.
     ///
     /// # Errors
-    /// [`Error::InvalidEntry`] if it has more attributes than a reader takes, [`Error::Io`].
+    /// Returns [`Error::InvalidEntry`] if the extended attributes exceed the reader's limit, or [`Error::Io`].
     pub(crate) fn entry(&mut self, entry: &Entry) -> Result<()> {
         let records = records(entry);
         if records.len() as u64 > PAX_LIMIT {
@@ -47,11 +47,8 @@ impl<W: Write> TarWriter<W> {
         self.header(&mut header, &entry.path)
     }
 
-    /// Copies exactly `size` bytes of the entry's content. A file that has become shorter since its size was read is filled
-    /// with zeros, as the header cannot be taken back; one that has become longer is cut.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Copies exactly `size` bytes of the entry's content. The header is already written, so a file that has shrunk is
+    /// padded with zeros and a file that has grown is truncated.
     pub(crate) fn content(&mut self, path: &[u8], source: &mut impl Read, size: u64) -> Result<()> {
         let mut left = size;
         let mut ended = false;
@@ -74,10 +71,7 @@ impl<W: Write> TarWriter<W> {
         self.pad(size, path)
     }
 
-    /// Ends the archive and returns what it was written to.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Writes the end-of-archive marker and returns the underlying writer.
     pub(crate) fn finish(mut self) -> Result<W> {
         self.write(&[0; 2 * BLOCK as usize], b"the archive's end")?;
         self.out.flush().map_err(|error| write_failed(b"the archive's end", error))?;
@@ -114,7 +108,7 @@ fn blank(kind: EntryType, name: &[u8]) -> Header {
     header
 }
 
-/// As much of `value` as fits.
+/// Copies `value` into `field`, truncating it to fit.
 fn put(field: &mut [u8], value: &[u8]) {
     let length = value.len().min(field.len());
     field[..length].copy_from_slice(&value[..length]);
@@ -146,7 +140,7 @@ fn main_header(entry: &Entry) -> Result<Header> {
     Ok(header)
 }
 
-/// The PAX records of what doesn't fit the header.
+/// Returns PAX records for the values that do not fit in the ustar header.
 fn records(entry: &Entry) -> Vec<u8> {
     let mut records = Vec::new();
     if entry.path.len() > NAME_LIMIT {
@@ -173,7 +167,7 @@ fn records(entry: &Entry) -> Vec<u8> {
     records
 }
 
-/// Adds `"%d %s=%s\n"`, whose number counts its own digits too.
+/// Appends a `"%d %s=%s\n"` record. The length includes its own digits.
 fn record(records: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     let payload = key.len() + value.len() + 3;
     let mut length = payload + payload.to_string().len();
@@ -213,7 +207,7 @@ mod tests {
         for entry in &entries {
             writer.entry(entry).unwrap();
             if let Kind::File(size) = entry.kind {
-                // Shorter than announced: filled with zeros.
+                // The content is shorter than the declared size, so it is padded with zeros.
                 writer.content(&entry.path, &mut &b"abc"[..], size).unwrap();
             }
         }

@@ -1,4 +1,4 @@
-//! A context that comes as an archive.
+//! Reads a build context that is sent as an archive.
 
 use std::io::{self, Read, Write};
 
@@ -7,20 +7,19 @@ use crate::archive::{Decoder, Kind, Limits, TarReader, familiar};
 use crate::digest::{Digest, Hasher};
 use crate::error::{Error, Result};
 
-/// A file of an archive, and where its content was put.
+/// An archive entry and the location of its content in the spool file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TarFile {
-    /// The file.
     pub entry: ContextEntry,
-    /// The place of its first byte.
+    /// Offset of the content in the spool file, in bytes.
     pub offset: u64,
 }
 
-/// Reads an archive (plain, or of gzip, zstd, xz or bzip2) and writes the contents of its files to `spool`, one after the other. Devices and
-/// fifos are left out: no COPY takes them.
+/// Reads a tar archive (plain, gzip, zstd, xz or bzip2) and appends the content of each file to `spool`. Devices and
+/// FIFOs are skipped, because COPY never copies them.
 ///
 /// # Errors
-/// What is wrong with the archive; [`Error::Io`].
+/// Fails if the archive is invalid, or with [`Error::Io`].
 pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<TarFile>> {
     let decoder =
         familiar(source).and_then(Decoder::detect).map_err(|error| Error::io("read", "the archive", error))?;
@@ -44,10 +43,7 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
     Ok(files)
 }
 
-/// The digest of all that `source` has.
-///
-/// # Errors
-/// Why it can't be read.
+/// Reads `source` to the end and returns its digest.
 pub fn hash(mut source: impl Read) -> io::Result<Digest> {
     let mut hasher = Hasher::new();
     let mut buffer = vec![0; 128 << 10];

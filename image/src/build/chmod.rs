@@ -1,28 +1,28 @@
-//! `--chmod`: octal, or symbolic as chmod(1) has it. Pure.
+//! Parses and applies `--chmod` modes, in the octal or symbolic syntax of chmod(1). Pure.
 
-/// Changes of a mode.
+/// A parsed `--chmod` value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Chmod {
-    /// This mode whatever it was.
+    /// An absolute mode that replaces the existing mode.
     Octal(u32),
-    /// Changes in order.
+    /// Symbolic clauses, applied in order.
     Symbolic(Vec<Clause>),
 }
 
-/// `ug+rX`.
+/// One clause of a symbolic mode, such as `ug+rX`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clause {
-    /// Which bits may change: of users, groups, others.
+    /// Mask of the bits that the clause may change (user, group, others).
     who: u32,
     operator: char,
     permissions: String,
 }
 
 impl Chmod {
-    /// Reads a mode.
+    /// Parses an octal or symbolic mode.
     ///
     /// # Errors
-    /// What is expected.
+    /// Returns a message that describes the expected syntax.
     pub fn parse(text: &str) -> Result<Chmod, String> {
         let invalid =
             || format!("invalid chmod parameter: {text:?}: it must be octal, such as 755, or symbolic, such as u+x");
@@ -37,7 +37,7 @@ impl Chmod {
         Ok(Chmod::Symbolic(clauses))
     }
 
-    /// The mode that follows from `mode`.
+    /// Returns the result of applying this change to `mode`.
     pub fn apply(&self, mode: u32, is_dir: bool) -> u32 {
         match self {
             Chmod::Octal(mode) => *mode,

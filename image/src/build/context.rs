@@ -1,4 +1,5 @@
-//! The files of a client: their names and metadata in memory, their content in a directory of the store once it was sent.
+//! The client's build context. Paths and metadata are held in memory; content is stored in a spool directory once it is
+//! received.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,7 +15,7 @@ use crate::digest::{Digest, Hasher};
 use crate::error::{Error, Result};
 use crate::snapshot::components;
 
-/// How much a context may still have, so that no memory is filled with its names.
+/// The remaining quota of files and path bytes for a build context. It limits the memory used for metadata.
 #[derive(Clone, Debug)]
 pub struct Allowance {
     files: usize,
@@ -22,22 +23,22 @@ pub struct Allowance {
 }
 
 impl Default for Allowance {
-    /// Two million files, 256 MiB.
+    /// Allows two million files and 256 MiB of paths.
     fn default() -> Allowance {
         Allowance::new(2_000_000, 256 << 20)
     }
 }
 
 impl Allowance {
-    /// So many files and directories, with so many bytes of paths and of what links lead to.
+    /// Creates a quota of `files` files and directories, and `names` bytes of paths and link targets.
     pub fn new(files: usize, names: usize) -> Allowance {
         Allowance { files, names }
     }
 
-    /// Takes one file with so many bytes of names from it.
+    /// Deducts one file with `names` bytes of path data from the quota.
     ///
     /// # Errors
-    /// [`Error::ContextTooLarge`].
+    /// Returns [`Error::ContextTooLarge`] if the quota is exhausted.
     pub fn take(&mut self, names: usize) -> Result<()> {
         let left = self.files.checked_sub(1).zip(self.names.checked_sub(names));
         (self.files, self.names) = left.ok_or(Error::ContextTooLarge)?;
@@ -45,49 +46,45 @@ impl Allowance {
     }
 }
 
-/// One file of a context, as a client tells it.
+/// The metadata of one file in a build context, as sent by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContextEntry {
-    /// Relative to the context.
+    /// Path relative to the context root.
     pub path: Vec<u8>,
-    /// What it is.
     pub kind: ContextKind,
     /// Permission bits.
     pub mode: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Seconds since the epoch.
+    /// Modification time, in seconds since the Unix epoch.
     pub mtime: i64,
 }
 
-/// What a file of a context is.
+/// The type of a file in a build context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContextKind {
-    /// A directory.
     Directory,
-    /// A file of so many bytes.
+    /// A regular file with its size in bytes.
     File(u64),
-    /// A link to there.
+    /// A symlink with its target.
     Symlink(Vec<u8>),
-    /// The same file as the one of this path, which came before.
+    /// A hard link to the earlier file with this path.
     HardLink(Vec<u8>),
 }
 
-/// A client's files.
+/// The files of a client's build context.
 pub struct Context {
     pub(super) allowance: Allowance,
     files: BTreeMap<Vec<u8>, (u32, Seen)>,
     names: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
-    /// Where contents are, by number.
+    /// Directory that holds the file contents, each named by its file number.
     spool: PathBuf,
     digests: Mutex<BTreeMap<u32, Digest>>,
     held: Mutex<BTreeSet<u32>>,
 }
 
 impl Context {
-    /// No files yet; contents will be in the directory `spool`, which exists and is the context's own.
+    /// Creates an empty context. `spool` must be an existing directory that only this context uses.
     pub fn new(spool: PathBuf) -> Context {
         Context {
             allowance: Allowance::default(),
@@ -99,11 +96,11 @@ impl Context {
         }
     }
 
-    /// Takes the next files, which are numbered from 0 in the order that they come in. A directory may come after what is in
-    /// it, or not at all.
+    /// Adds a file. Files are numbered from 0 in the order of arrival. A directory may be added after its children, or
+    /// never.
     ///
     /// # Errors
-    /// [`Error::InvalidEntry`], [`Error::ContextTooLarge`].
+    /// Returns [`Error::InvalidEntry`] or [`Error::ContextTooLarge`].
     pub fn add(&mut self, number: u32, entry: ContextEntry) -> Result<()> {
         let parts = components(&entry.path)?;
         if parts.is_empty() {
@@ -156,13 +153,13 @@ impl Context {
         Ok(())
     }
 
-    /// The numbers of those of `paths` that are files whose digest nobody has told yet.
+    /// Returns the file numbers of the regular files in `paths` whose digest is not known yet.
     pub fn without_digest<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<u32> {
         let digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
         self.numbers(paths).filter(|number| !digests.contains_key(number)).collect()
     }
 
-    /// The numbers and sizes of those of `paths` that are files whose content isn't here yet.
+    /// Returns the file number and size of each regular file in `paths` whose content has not been received yet.
     pub fn without_content<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(u32, u64)> {
         let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
@@ -182,15 +179,16 @@ impl Context {
         numbers.into_iter()
     }
 
-    /// Notes the digest that the client tells of a file.
+    /// Records the digest that the client reported for a file.
     pub fn set_digest(&self, number: u32, digest: Digest) {
         self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
     }
 
-    /// Takes the content of a file: exactly `size` bytes of `source`. It must be what the client has told of it.
+    /// Reads exactly `size` bytes of a file's content from `source`, and verifies them against the digest that the
+    /// client reported.
     ///
     /// # Errors
-    /// [`Error::DigestMismatch`] if the file has changed meanwhile, [`Error::Io`].
+    /// Returns [`Error::DigestMismatch`] if the file has changed in the meantime, or [`Error::Io`].
     pub fn receive(&self, number: u32, size: u64, source: &mut impl Read) -> Result<()> {
         let path = self.spool.join(number.to_string());
         let failed = |error| Error::io("write", path.display(), error);
@@ -224,7 +222,7 @@ impl Context {
     }
 }
 
-/// A directory that nobody has told of.
+/// Returns default metadata for a directory that the client did not list.
 fn directory() -> Seen {
     Seen { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), identity: None }
 }

@@ -1,4 +1,4 @@
-//! Trees that are copied from and to: the client's context, and the merged view of layers.
+//! The file trees that a build copies from and to: the client's context and the merged view of layers.
 
 use std::io::Read;
 
@@ -10,7 +10,7 @@ use crate::links::{Stop, follow};
 use crate::rootfs::{Found, MergedDir, MergedRoot};
 use crate::tree::describe;
 
-/// What is at a path.
+/// The metadata of a file in a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub(crate) kind: Kind,
@@ -19,56 +19,50 @@ pub struct Seen {
     pub(crate) gid: u32,
     pub(crate) mtime: i64,
     pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The device and inode of what may have several names.
+    /// Device and inode number, if the file has several hard links.
     pub(crate) identity: Option<(u64, u64)>,
 }
 
 impl Seen {
-    /// Whether it is a directory.
     pub fn is_dir(&self) -> bool {
         self.kind == Kind::Directory
     }
 
-    /// Whether it is a regular file.
+    /// Returns whether this is a regular file.
     pub fn is_file(&self) -> bool {
         matches!(self.kind, Kind::File(_))
     }
 }
 
-/// A tree of files. Paths have no slash at either end and no `.` or `..`; the root is empty. No link is followed.
+/// A read-only file tree. Paths have no leading or trailing slash and no `.` or `..` components; the root is the empty
+/// path. Symlinks are not followed.
 pub trait Files {
-    /// What is at `path`, if anything.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns the metadata of `path`, or `None` if it does not exist.
     fn look(&self, path: &[u8]) -> Result<Option<Seen>>;
 
-    /// The names in a directory, sorted; none in anything else.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns the sorted entry names of a directory. The list is empty if `path` is not a directory.
     fn names(&self, path: &[u8]) -> Result<Vec<Vec<u8>>>;
 
-    /// The content of a file.
+    /// Opens a file for reading.
     ///
     /// # Errors
-    /// [`Error::Io`]; [`Error::NotFoundInRootfs`].
+    /// Returns [`Error::NotFoundInRootfs`] or [`Error::Io`].
     fn open(&self, path: &[u8]) -> Result<Box<dyn Read + '_>>;
 
-    /// The digest of a file's content.
+    /// Returns the digest of a file's content.
     ///
     /// # Errors
-    /// As [`Files::open`].
+    /// See [`Files::open`].
     fn digest(&self, path: &[u8]) -> Result<Digest> {
         hash(self.open(path)?).map_err(|error| Error::io("read", String::from_utf8_lossy(path), error))
     }
 }
 
-/// Where `path` leads when every link in it is followed inside the tree, as far as it exists: what is missing is appended as
-/// it is. With `last`, a link at the end is followed too.
+/// Resolves the symlinks in `path` without leaving the tree. Components that do not exist are appended unchanged. A
+/// symlink in the final component is followed only if `last` is set.
 ///
 /// # Errors
-/// [`Error::Rootfs`] for loops; [`Error::Io`].
+/// Returns [`Error::Rootfs`] for a symlink loop, or [`Error::Io`].
 pub fn resolve(files: &dyn Files, path: &[u8], last: bool) -> Result<Vec<u8>> {
     let link = |here: &[u8]| match files.look(here)? {
         Some(Seen { kind: Kind::Symlink(target), .. }) => Ok(Some(target)),
@@ -83,10 +77,10 @@ pub fn resolve(files: &dyn Files, path: &[u8], last: bool) -> Result<Vec<u8>> {
     })
 }
 
-/// Whether the directory `path`, links followed, is there.
+/// Returns whether `path` is a directory after following symlinks.
 ///
 /// # Errors
-/// As [`resolve`].
+/// See [`resolve`].
 pub fn exists(files: &dyn Files, path: &[u8]) -> Result<bool> {
     Ok(files.look(&resolve(files, path, true)?)?.is_some_and(|seen| seen.is_dir()))
 }
@@ -153,7 +147,7 @@ impl Files for MergedRoot {
     }
 }
 
-/// The root of no layers at all.
+/// Returns metadata for the root directory of an image without layers.
 fn empty_root() -> Seen {
     Seen { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), identity: None }
 }

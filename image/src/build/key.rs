@@ -1,32 +1,33 @@
-//! What a step is known by: everything that its outcome depends on, as one digest.
+//! Build cache keys. A key is a digest of everything that the result of a step depends on.
 
 use crate::digest::{Digest, Hasher};
 
-/// A step's name in the cache.
+/// The cache key of a build step.
 pub type Key = Digest;
 
-/// The version of what goes into a key: another one finds nothing that an older program has kept.
+/// Version of the key format. Changing it invalidates all cache entries written by earlier releases.
 const VERSION: &str = "orca-build-1";
 
-/// The key of a step whose files are no younger than `epoch`: with another one it makes another layer.
+/// Derives the cache key for a step whose file timestamps are clamped to `epoch`. A different epoch produces a
+/// different layer.
 pub fn dated(key: &Key, epoch: i64) -> Key {
     let mut dated = KeyWriter::new("dated");
     dated.field(key.to_string()).field(epoch.to_le_bytes());
     dated.finish()
 }
 
-/// Collects what a step depends on.
+/// Builds a cache key by hashing the inputs of a step.
 pub struct KeyWriter(Hasher);
 
 impl KeyWriter {
-    /// Of a step of this kind.
+    /// Starts a key for a step of the given kind.
     pub fn new(kind: &str) -> KeyWriter {
         let mut writer = KeyWriter(Hasher::new());
         writer.field(VERSION).field(kind);
         writer
     }
 
-    /// Adds one part. Its length goes before it, so that parts can't run into each other.
+    /// Adds one field. It is prefixed with its length, so that field boundaries are unambiguous.
     pub fn field(&mut self, part: impl AsRef<[u8]>) -> &mut KeyWriter {
         let part = part.as_ref();
         self.0.update(&(part.len() as u64).to_le_bytes());
@@ -34,7 +35,7 @@ impl KeyWriter {
         self
     }
 
-    /// Adds a list.
+    /// Adds a list of fields, prefixed with their count.
     pub fn list<T: AsRef<[u8]>>(&mut self, parts: impl IntoIterator<Item = T>) -> &mut KeyWriter {
         let parts: Vec<T> = parts.into_iter().collect();
         self.0.update(&(parts.len() as u64).to_le_bytes());
@@ -44,7 +45,6 @@ impl KeyWriter {
         self
     }
 
-    /// The key.
     pub fn finish(self) -> Key {
         self.0.finish()
     }

@@ -1,8 +1,13 @@
-//! From a Dockerfile's steps to layers: what COPY and ADD select and write, and what each step is known by.
+//! Turns Dockerfile steps into layers: selects and writes the files of COPY and ADD, and computes cache keys.
 //!
-//! [`Files`] a tree to copy from or to · [`Context`] the client's files, in memory until their content is needed · [`select`]
-//! what a COPY takes · [`write`] the layer that it becomes · [`Spool`] where files wait · [`chmod`] modes · [`Key`] what a step
-//! is known by in the cache · [`steps`] the same in images
+//! - [`Files`]: a file tree to copy from or to
+//! - [`Context`]: the client's build context, held as metadata until content is needed
+//! - [`select`]: selects the sources of a COPY
+//! - [`write`]: writes the resulting layer
+//! - [`Spool`]: temporary storage for received files
+//! - [`chmod`]: `--chmod` modes
+//! - [`Key`]: the cache key of a step
+//! - [`steps`]: cache keys embedded in images
 
 mod archive;
 mod chmod;

@@ -1,4 +1,4 @@
-//! What a COPY takes from a tree.
+//! Selects the source files of a COPY from a file tree.
 
 use super::context::Allowance;
 use super::files::{Files, Seen, resolve};
@@ -7,14 +7,14 @@ use crate::archive::Kind;
 use crate::dockerfile::{Ignore, clean, is_pattern, matches};
 use crate::error::{Error, Result};
 
-/// The deepest tree.
+/// Maximum directory depth.
 const DEPTH_LIMIT: usize = 256;
 
 /// Bounds the memory of one COPY. Symlinks to `.` make a pattern such as `*/*/*/*` match exponentially many paths.
 struct Budget(Allowance);
 
 impl Budget {
-    /// Accounts for one path that keeps `bytes` in memory.
+    /// Accounts for one path that uses `bytes` of memory.
     fn take(&mut self, bytes: usize) -> Result<()> {
         let what = "files (or 256 MiB of names) in one COPY";
         self.0.take(bytes).map_err(|_| Error::LimitExceeded { what, limit: 2_000_000 })
@@ -27,36 +27,37 @@ impl Budget {
     }
 }
 
-/// One source, and all that is below it.
+/// One source of a COPY, with all files below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// What it is called where it is put into a directory.
+    /// The file name to use when the destination is a directory.
     pub name: Vec<u8>,
-    /// With `--parents`, the directories above it that are kept.
+    /// The parent directories that `--parents` preserves.
     pub parents: Option<Vec<u8>>,
-    /// Whether it is a directory.
     pub is_dir: bool,
-    /// Its files, itself first: the path below it, the path in the tree, and what is there. None where nothing was found.
+    /// The files of this source, starting with the source itself, as (path relative to the source, path in the tree,
+    /// metadata). Empty if nothing matched.
     pub(super) files: Vec<(Vec<u8>, Vec<u8>, Seen)>,
 }
 
-/// All that one COPY takes.
+/// All files that one COPY selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// In the order of the sources.
+    /// The selected items, in the order of the source arguments.
     pub items: Vec<Item>,
 }
 
-/// Finds what `sources` mean in `files`. Patterns that match nothing take nothing.
+/// Selects the paths in `files` that `sources` match. A pattern without matches selects nothing.
 ///
 /// # Errors
-/// [`Error::NoSuchPath`] for a source that isn't there, a malformed pattern, [`Error::LimitExceeded`].
+/// Fails with [`Error::NoSuchPath`] if a literal source does not exist, with [`Error::LimitExceeded`], or if a pattern
+/// is malformed.
 pub fn select(files: &dyn Files, sources: &[String], parents: bool, exclude: &Ignore) -> Result<Selection> {
     select_within(files, sources, parents, exclude, Allowance::default())
 }
 
-/// Selects exactly the file or directory at `path`, for a mount. `path` is not a pattern. Symlinks are followed inside the
-/// tree, so the selected item is never a symlink.
+/// Selects exactly the file or directory at `path`, for a mount. `path` is not a pattern. Symlinks are followed inside
+/// the tree, so the selected item is never a symlink.
 ///
 /// # Errors
 /// Returns [`Error::NoSuchPath`] if nothing is at `path`, or [`Error::LimitExceeded`].
@@ -73,7 +74,8 @@ pub fn select_path(files: &dyn Files, path: &str) -> Result<Selection> {
     Ok(Selection { items: vec![item] })
 }
 
-/// Like [`select`], with `allowance` for the paths that patterns visit, and again for the selected files.
+/// Like [`select`], with explicit limits. They apply separately to the paths that patterns visit and to the selected
+/// files.
 pub(super) fn select_within(
     files: &dyn Files,
     sources: &[String],
@@ -87,7 +89,7 @@ pub(super) fn select_within(
         let (pivot, wanted) = pivot(source, parents);
         let paths = expand(files, &wanted, if parents { pivot } else { usize::MAX }, &mut visited)?;
         if parents && paths.is_empty() {
-            // As in BuildKit, the destination is made all the same.
+            // As in BuildKit, the destination is created even if nothing matches.
             selection.items.push(Item { name: Vec::new(), parents: Some(Vec::new()), is_dir: true, files: Vec::new() });
         }
         for path in paths {
@@ -118,7 +120,8 @@ pub(super) fn select_within(
     Ok(selection)
 }
 
-/// With `--parents`, `a/./b` keeps only what comes after the dot.
+/// Removes the `/./` pivot from a source and returns the number of components before it. With `--parents`, `a/./b`
+/// preserves only the part after the pivot.
 fn pivot(source: &str, parents: bool) -> (usize, String) {
     let trimmed = source.trim_start_matches('/').trim_start_matches("./");
     match trimmed.split_once("/./").filter(|_| parents) {
@@ -130,16 +133,18 @@ fn pivot(source: &str, parents: bool) -> (usize, String) {
     }
 }
 
-/// The directories above `path`, without the first `skip` of them; none if nothing of it comes after those.
+/// Returns the parent directories of `path` without the first `skip` components, or `None` if `path` has no components
+/// after those.
 fn kept(path: &[u8], skip: usize) -> Option<Vec<u8>> {
     let parts: Vec<&[u8]> = path.split(|&b| b == b'/').collect();
     parts.get(skip..parts.len().saturating_sub(1)).map(|dirs| dirs.join(&b'/'))
 }
 
-/// What `--exclude` leaves out of one source.
+/// The `--exclude` rules as applied to one source.
 struct Excluded<'a> {
     rules: &'a Ignore,
-    /// What goes before a path below the source: patterns are for what is in a directory, and with `--parents` for all that is kept.
+    /// Prefix added to a source-relative path before matching. Patterns apply to a directory's contents or, with
+    /// `--parents`, to the whole preserved path.
     above: Vec<u8>,
 }
 
@@ -153,14 +158,16 @@ impl Excluded<'_> {
     }
 }
 
-/// The paths that a pattern means; a path without a pattern in it means itself. As in BuildKit, `**` is any number of directories in
-/// what `--parents` keeps, which begins behind `deep` names; elsewhere it is one name, as `*` is.
+/// Expands a glob pattern to the matching paths. A literal path expands to itself.
+///
+/// As in BuildKit, `**` matches any number of directories in the part that `--parents` preserves, which starts after
+/// `deep` components. Anywhere else it matches one component, like `*`.
 fn expand(files: &dyn Files, pattern: &str, deep: usize, budget: &mut Budget) -> Result<Vec<Vec<u8>>> {
     let mut clean: Vec<&str> = Vec::new();
     for part in pattern.split('/') {
         match part {
             "" | "." => {}
-            // Out of the tree leads nothing.
+            // `..` cannot escape the tree.
             ".." => drop(clean.pop()),
             name => clean.push(name),
         }
@@ -169,7 +176,7 @@ fn expand(files: &dyn Files, pattern: &str, deep: usize, budget: &mut Budget) ->
     let mut found: Vec<Vec<u8>> = vec![Vec::new()];
     for (index, part) in clean.iter().enumerate() {
         if index >= deep && part.contains("**") {
-            // With a dot before it no `!` begins it.
+            // The `./` prefix keeps a leading `!` from being parsed as a negation.
             let rules = Ignore::of(&[format!("./{}", clean[index..].join("/"))]).map_err(malformed)?;
             let mut next = Vec::new();
             for path in &found {
@@ -204,7 +211,7 @@ fn expand(files: &dyn Files, pattern: &str, deep: usize, budget: &mut Budget) ->
         found = next;
     }
     if found.len() > 1 || pattern.contains(['*', '?', '[']) {
-        // Behind a pattern, what isn't there is no match.
+        // For a pattern, a missing path is a non-match and not an error.
         let mut there = Vec::new();
         for path in found {
             if files.look(&resolve(files, &path, true)?)?.is_some() {
@@ -216,7 +223,7 @@ fn expand(files: &dyn Files, pattern: &str, deep: usize, budget: &mut Budget) ->
     Ok(found)
 }
 
-/// What rules name below the directory `root`, in order, without what is in something that they name.
+/// Returns the sorted paths below `root` that `rules` match. Does not descend into matching directories.
 fn named(files: &dyn Files, root: &[u8], rules: &Ignore) -> Result<Vec<Vec<u8>>> {
     let (mut named, mut open) = (Vec::new(), vec![Vec::<u8>::new()]);
     while let Some(dir) = open.pop() {
@@ -283,15 +290,16 @@ fn join(root: &[u8], below: &[u8]) -> Vec<u8> {
 }
 
 impl Selection {
-    /// The paths in the tree of all that is taken.
+    /// Returns the tree paths of all selected files.
     pub fn paths(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.items.iter().flat_map(|item| &item.files).map(|(_, path, _)| path)
     }
 
-    /// Adds what is taken to a key: names, kinds, modes, owners and contents; times don't count, as in Docker.
+    /// Hashes the names, types, modes, owners and contents of the selected files into `key`. As in Docker, timestamps
+    /// are ignored.
     ///
     /// # Errors
-    /// As [`Files::digest`].
+    /// See [`Files::digest`].
     pub fn describe(&self, files: &dyn Files, key: &mut KeyWriter) -> Result<()> {
         for item in &self.items {
             key.field(&item.name).list(&item.parents);

@@ -1,4 +1,4 @@
-//! Files that wait for the step that needs them, in a file that never takes the last of its disk.
+//! Temporary storage for build files until a step needs them. Writes fail before the disk is completely full.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use crate::content::Room;
 
-/// Writes into a file as long as there is room for it.
+/// A file writer that fails when free disk space drops below the reserve.
 pub struct Spool<'f> {
     file: &'f File,
-    /// Its directory, for messages.
+    /// The file's directory, for error messages.
     dir: PathBuf,
     room: Room,
 }
 
 impl Spool<'_> {
-    /// Goes on where the file is.
+    /// Creates a writer that continues at the file's current position.
     pub fn new(file: &File) -> Spool<'_> {
         let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default();
         Spool { file, dir: path.parent().unwrap_or(Path::new("a file")).to_owned(), room: Room::default() }

@@ -1,5 +1,5 @@
-//! Steps in images: the history of an image that was built tells by which step each layer was made, so that a build elsewhere can take
-//! the layer over instead of doing the step.
+//! Inline build cache. The history of a built image records the cache key of each step, so that a build on another node
+//! can reuse the layer instead of running the step.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +8,16 @@ use crate::digest::Digest;
 use crate::manifest::{History, ImageConfig, LAYER_LIMIT, Platform};
 use crate::store::BuiltLayer;
 
-/// Begins the comment of a history's entry; a step's key follows.
+/// Prefix of a history comment that contains a cache key.
 const MARK: &str = "orca.build.v1 ";
 
-/// The comment that tells of a step.
+/// Returns the history comment that records a step's cache key.
 pub fn comment(key: &Key) -> String {
     format!("{MARK}{key}")
 }
 
-/// The steps that an image's history tells of, each with the entry and its layer, if it made one. None if the history doesn't fit the
-/// layers.
+/// Returns the cache key, history entry and layer (if any) of each step recorded in an image's history. The list is
+/// empty if the history does not match the layers.
 pub fn steps<L>(history: &[History], layers: impl IntoIterator<Item = L>) -> Vec<(Key, &History, Option<L>)> {
     let mut layers = layers.into_iter();
     let mut found = Vec::new();
@@ -30,8 +30,8 @@ pub fn steps<L>(history: &[History], layers: impl IntoIterator<Item = L>) -> Vec
     if layers.next().is_some() { Vec::new() } else { found }
 }
 
-/// An image that is nothing but steps, each once, of all these images, whatever they are for: it is for `platform`, whose builders look for
-/// it. Beyond what an image can hold the rest is left out.
+/// Builds a cache-only image that contains each recorded step of `images` once, whatever their platforms. The image is
+/// labeled with `platform`, so that builders of that platform find it. Steps beyond the layer limit are dropped.
 pub fn gathered<'i>(
     images: impl IntoIterator<Item = (&'i ImageConfig, &'i [BuiltLayer])>,
     platform: &Platform,

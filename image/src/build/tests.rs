@@ -9,7 +9,7 @@ use crate::digest::Digest;
 use crate::dockerfile::Ignore;
 use crate::rootfs::MergedRoot;
 
-/// A context of these files, whose content is their path.
+/// Creates a context with these files. The content of each file is its path.
 fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
     let mut context = Context::new(dir.to_owned());
     for (number, path) in (0..).zip(paths) {
@@ -33,7 +33,7 @@ fn selected(context: &Context, sources: &[&str], parents: bool, exclude: &[&str]
     select(context, &sources, parents, &Ignore::of(&exclude).unwrap())
 }
 
-/// The entries of a layer: names, modes, owners, and contents.
+/// Formats each entry of a layer as its name, mode, owner and content.
 fn entries(layer: &[u8]) -> Vec<String> {
     let mut tar = TarReader::new(layer, Limits::default());
     let mut found = Vec::new();
@@ -77,7 +77,7 @@ fn sources_are_files_directories_patterns_and_links() {
     assert_eq!(names(&["../../../a.txt"]), ["a.txt"]);
     let error = selected(&own, &["missing"], false, &[]).unwrap_err().to_string();
     assert_eq!(error, "no such file or directory: /missing");
-    // A link that leads out of the context leads to its root, where there is no such thing.
+    // A symlink that points outside the context resolves inside its root, where the target does not exist.
     assert!(selected(&own, &["out/passwd"], false, &[]).is_err());
     let without = selected(&own, &["d"], false, &["**/z", "x"]).unwrap();
     assert_eq!(without.paths().count(), 2);
@@ -94,10 +94,10 @@ fn two_stars_are_any_number_of_directories_where_parents_are_kept() {
     assert_eq!(names("**/p.json", true), ["a/b/p.json", "a/p.json", "p.json"]);
     assert_eq!(names("./a/**/p.json", true), ["a/b/p.json", "a/p.json"]);
     assert_eq!(names("a/./**/p.json", true), ["a/b/p.json", "a/p.json"]);
-    // Once, whatever is called the same in it.
+    // A nested directory with the same name is not selected twice.
     assert_eq!(names("**/src", true), ["a/b/src", "a/b/src/src", "a/b/src/src/y", "a/b/src/x"]);
     assert_eq!(names("**/none", true), [""; 0]);
-    // Elsewhere they are one name, which may be that of a link.
+    // Without `--parents`, `**` matches one component, which may be a symlink.
     assert_eq!(names("**/p.json", false), ["a/p.json"; 2]);
 }
 
@@ -132,7 +132,7 @@ fn a_context_fills_no_memory_with_names() {
         let (path, kind) = (b"a/b".to_vec(), ContextKind::Symlink(b"c".to_vec()));
         context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0 })
     };
-    // With the directory, of which nobody has told.
+    // The implicit parent directory counts too.
     add(2, 5).unwrap();
     for (files, names) in [(1, 5), (2, 4)] {
         assert!(matches!(add(files, names), Err(crate::Error::ContextTooLarge)), "{files} {names}");
@@ -152,13 +152,13 @@ fn owners_modes_times_and_parents() {
     );
     let pivoted = selected(&own, &["x/./y/w"], true, &[]).unwrap();
     assert_eq!(layer(&own, &pivoted, &image, &to("/")).unwrap(), ["y/ 755 0:0", "y/w 644 0:0 x/y/w"]);
-    // A directory keeps its own name too, and what is left out is named from where names begin that are kept.
+    // A directory keeps its name too, and exclude patterns match the whole preserved path.
     let whole = selected(&own, &["x"], true, &["x/y/w"]).unwrap();
     assert_eq!(
         layer(&own, &whole, &image, &to("/o")).unwrap(),
         ["o/ 755 0:0", "o/x/ 755 0:0", "o/x/y/ 755 0:0", "o/x/y/z.txt 644 0:0 x/y/z.txt"]
     );
-    // A mode is also that of what a directory becomes, and not of what is above that.
+    // `--chmod` applies to the destination directory but not to its parents.
     let with = CopyTo { chmod: Some(Chmod::parse("700").unwrap()), ..to("/a/b") };
     let files = selected(&own, &["x/y"], false, &["w"]).unwrap();
     assert_eq!(
@@ -190,7 +190,7 @@ fn hard_links_of_an_image_stay_what_they_are() {
         entries(&out).into_iter().map(last).collect::<Vec<_>>()
     };
     assert_eq!(copied(&["/"]), ["a", "d/a", "c"]);
-    // What comes twice is no link to itself.
+    // A file that is copied twice must not become a hard link to itself.
     assert_eq!(copied(&["a", "a", "b"]), ["a", "a", "d/a"]);
 }
 
@@ -263,10 +263,10 @@ fn archives_are_unpacked_through_the_images_links_and_never_out() {
         let error = added(&hostile).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
-    // What is no archive is copied as it is, and its owner is the one that is asked for.
+    // A file that is not an archive is copied unchanged, with the requested owner.
     assert_eq!(added(b"plain").unwrap(), ["t.tar 644 0:0 plain"]);
     assert_eq!(added(b"\xfd7zXZ\0 and more").unwrap(), ["t.tar 644 0:0 \u{fffd}7zXZ\0 and more"]);
-    // The same archive by xz and bzip2, and one whose header asks for a gigabyte of memory.
+    // The same archive as xz and bzip2, then an xz archive whose header requests 1 GiB of memory.
     for (compressed, expected) in [
         (
             "/Td6WFoAAATm1rRGAgAhAQwAAACPmEGc4Af/ADldADwAM1AYaImC7aeAafrabh37Vt2UQ4kkeSHJXaMc1BfOnVG+ZSgRNIUHnO8wwyiiggdr7EE4cATMAAAAAADS+K6ec5c1AAABVYAQAAAAlKrpfrHEZ/sCAAAAAARZWg==",

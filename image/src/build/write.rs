@@ -1,4 +1,4 @@
-//! The layer that a COPY, an ADD or a WORKDIR becomes.
+//! Writes the layer for a COPY, ADD or WORKDIR instruction.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read, Write};
@@ -10,33 +10,31 @@ use crate::archive::{Decoder, Entry, Kind, Limits, TarReader, TarWriter, familia
 use crate::error::{Error, Result};
 use crate::rootfs::MergedRoot;
 
-/// How files are put into an image.
+/// The destination and options for copying files into an image.
 #[derive(Clone, Debug, Default)]
 pub struct CopyTo {
-    /// Where to, an absolute path; with a slash at its end a directory.
+    /// Absolute destination path. A trailing slash marks a directory.
     pub destination: String,
-    /// Whose they become; none: whose they were.
+    /// UID and GID for the copied files. `None` preserves the source's owner.
     pub owner: Option<(u32, u32)>,
-    /// Their modes.
+    /// Mode change for the copied files (`--chmod`).
     pub chmod: Option<Chmod>,
-    /// Archives are unpacked.
+    /// Whether to extract archives.
     pub unpack: bool,
-    /// Whose what is unpacked becomes; none: whose it was in its archive.
+    /// UID and GID for extracted files. `None` preserves the owner from the archive.
     pub unpacked_owner: Option<(u32, u32)>,
-    /// Nothing of the image below is looked at.
+    /// Whether to write the layer without reading the base layers (`--link`).
     pub link: bool,
-    /// The time of what is made on the way, seconds since the epoch.
+    /// Timestamp for newly created directories and files, in seconds since the Unix epoch.
     pub now: i64,
-    /// No file is younger.
+    /// Upper bound to which modification times are clamped.
     pub newest: Option<i64>,
 }
 
-/// A file whose content an instruction brings along.
+/// A file whose content is given inline in an instruction (a heredoc).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Text {
-    /// Its name.
     pub name: String,
-    /// What is in it.
     pub content: String,
 }
 
@@ -44,16 +42,16 @@ struct Writer<'a, W> {
     tar: TarWriter<W>,
     below: &'a dyn Files,
     to: &'a CopyTo,
-    /// What this layer has made.
+    /// Paths already written to this layer.
     made: BTreeSet<Vec<u8>>,
-    /// Files with several names: device and inode, and the first name here.
+    /// Maps the device and inode of each hard-linked file to its first path in this layer.
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
-/// Writes the layer of a COPY or ADD of `selection` and `texts` onto `below`.
+/// Writes the layer for a COPY or ADD of `selection` and `texts` on top of the tree `below`.
 ///
 /// # Errors
-/// A directory where a file is to be, or the other way round; what is wrong with an archive; [`Error::Io`].
+/// Fails if a file would replace a directory or vice versa, if an archive is invalid, or with [`Error::Io`].
 pub fn write(
     from: &dyn Files,
     selection: &Selection,
@@ -82,10 +80,10 @@ pub fn write(
     Ok(())
 }
 
-/// Writes a layer with the directory `path` and those above it that are missing; whether there was anything to make.
+/// Writes a layer that creates the directory `path` and its missing parents. Returns whether any directory was created.
 ///
 /// # Errors
-/// [`Error::Rootfs`] if something else is there; [`Error::Io`].
+/// Returns [`Error::Rootfs`] if a component is not a directory, or [`Error::Io`].
 pub fn make_dirs(below: &dyn Files, path: &str, to: &CopyTo, out: impl Write) -> Result<bool> {
     let landing = resolve(below, path.trim_matches('/').as_bytes(), true)?;
     let mut writer = Writer::new(below, to, out);
@@ -95,16 +93,14 @@ pub fn make_dirs(below: &dyn Files, path: &str, to: &CopyTo, out: impl Write) ->
     Ok(made)
 }
 
-/// Writes whole trees as one archive, each below the directory of its name; without a name it is the root.
-///
-/// # Errors
-/// [`Error::Io`].
+/// Writes several trees as one archive, each in a directory with its name. A tree with an empty name is written at the
+/// root.
 pub fn pack_trees(trees: &[(String, MergedRoot)], newest: Option<i64>, out: impl Write) -> Result<()> {
     let to = CopyTo { link: true, newest, ..CopyTo::default() };
     let nothing = MergedRoot::new(Vec::new());
     let mut writer = Writer::new(&nothing, &to, out);
     for (name, files) in trees {
-        // Trees have layers in common, and are each whole by themselves.
+        // Trees may share layers, but each must be self-contained, so hard links must not cross trees.
         writer.links.clear();
         let selection = super::select::select(files, &["/".to_owned()], false, &crate::dockerfile::Ignore::default())?;
         if !name.is_empty() {
@@ -141,7 +137,7 @@ impl<'a, W: Write> Writer<'a, W> {
             return self.copy(from, first, &path, seen);
         }
         let base = if keeps { join(&base, &item.name) } else { base };
-        // What is in a directory is copied, and the directory itself only made.
+        // The directory's contents are copied. The directory itself is only created, without its metadata.
         self.parents(&base)?;
         self.need(&base, self.to.chmod.as_ref().map_or(0o755, |chmod| chmod.apply(0o755, true)))?;
         for (below, path, seen) in item.files.iter().skip(1) {
@@ -151,7 +147,7 @@ impl<'a, W: Write> Writer<'a, W> {
     }
 
     fn copy(&mut self, from: &dyn Files, source: &[u8], path: &[u8], seen: &Seen) -> Result<()> {
-        // Two sources may bring the same file: the later one counts, and a layer has each name once.
+        // Two sources may contain the same path. The later file wins, but a directory is written only once.
         if self.made.contains(path) && seen.is_dir() {
             return Ok(());
         }
@@ -162,7 +158,7 @@ impl<'a, W: Write> Writer<'a, W> {
         }
     }
 
-    /// Refuses a directory in the place of something else, and the other way round.
+    /// Fails if a directory would replace a non-directory, or vice versa.
     fn check(&self, path: &[u8], is_dir: bool) -> Result<()> {
         if self.to.link {
             return Ok(());
@@ -196,7 +192,7 @@ impl<'a, W: Write> Writer<'a, W> {
             name.push(b'/');
         }
         if !self.made.insert(path.to_vec()) {
-            // Links to what was here before lead to another file from here on.
+            // The path is overwritten, so later hard links must not point to it as the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }
         let (mut kind, mut xattrs) = (seen.kind.clone(), seen.xattrs.clone());
@@ -214,16 +210,18 @@ impl<'a, W: Write> Writer<'a, W> {
         Ok(())
     }
 
-    /// Makes the directories above `path` that are missing.
+    /// Creates the missing parent directories of `path`.
     fn parents(&mut self, path: &[u8]) -> Result<()> {
         let parts: Vec<&[u8]> = path.split(|&b| b == b'/').collect();
-        // What is only on the way has a mode of its own: others are to get to a file that only its owner may read.
+        // Intermediate directories ignore `--chmod`: other users must be able to traverse them even if the file is
+        // private.
         (1..parts.len()).try_for_each(|depth| self.need(&parts[..depth].join(&b'/'), 0o755))
     }
 
-    /// Makes a directory if it is missing.
+    /// Creates a directory if it is missing.
     fn need(&mut self, dir: &[u8], mode: u32) -> Result<()> {
-        // With --link nothing is looked at below, where nobody knows whose they are; whoever unpacks the layer does.
+        // With `--link` the base layers are not read, so the directory's owner is unknown. The unpacker creates it if
+        // needed.
         if self.made.contains(dir) || dir.is_empty() || self.to.link {
             return Ok(());
         }
@@ -237,7 +235,7 @@ impl<'a, W: Write> Writer<'a, W> {
         }
     }
 
-    /// A directory that has the owner that is asked for.
+    /// Writes a directory entry with the requested owner.
     fn directory(&mut self, path: &[u8], mode: u32) -> Result<()> {
         let (uid, gid) = self.to.owner.unwrap_or((0, 0));
         let mtime = self.to.newest.map_or(self.to.now, |newest| self.to.now.min(newest));
@@ -247,7 +245,7 @@ impl<'a, W: Write> Writer<'a, W> {
         Ok(())
     }
 
-    /// Unpacks a file if it is an archive; whether it was.
+    /// Extracts a file if it is an archive. Returns whether it was.
     fn archive(&mut self, from: &dyn Files, source: &[u8], base: &[u8]) -> Result<bool> {
         if !is_archive(from, source)? {
             return Ok(false);
@@ -264,7 +262,7 @@ impl<'a, W: Write> Writer<'a, W> {
             }
             let path = self.place(base, &parts)?;
             self.parents(&path)?;
-            // As in Docker, a directory of an archive takes the place of a link.
+            // As in Docker, a directory in the archive replaces a symlink.
             if entry.kind != Kind::Directory {
                 self.check(&path, false)?;
             }
@@ -288,7 +286,8 @@ impl<'a, W: Write> Writer<'a, W> {
 }
 
 impl<W: Write> Writer<'_, W> {
-    /// Where an archive's entry goes: links of the image in its directories are followed, those of the archive aren't here.
+    /// Returns the destination of an archive entry. Symlinks of the image in its parent path are followed; symlinks
+    /// from the archive are not.
     fn place(&self, base: &[u8], parts: &[&[u8]]) -> Result<Vec<u8>> {
         let (name, dirs) = parts.split_last().map_or((&b""[..], &[][..]), |(name, dirs)| (*name, dirs));
         let own = (1..=dirs.len()).any(|depth| self.made.contains(&join(base, &dirs[..depth].join(&b'/'))));
@@ -298,7 +297,7 @@ impl<W: Write> Writer<'_, W> {
     }
 }
 
-/// Whether a file is a tar, compressed or not.
+/// Returns whether a file is a tar archive, compressed or not.
 fn is_archive(from: &dyn Files, source: &[u8]) -> Result<bool> {
     let decoder = match familiar(from.open(source)?).and_then(Decoder::detect) {
         Ok(decoder) => decoder,

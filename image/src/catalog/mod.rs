@@ -1,4 +1,4 @@
-//! Names and the images they mean: lookup, tagging, and Docker's removal rules. Pure; [`crate::store`] persists it.
+//! Maps image names to images: lookup, tagging and Docker's removal rules. Pure. [`crate::store`] persists the catalog.
 
 mod prune;
 mod published;
@@ -19,46 +19,47 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, parse_json, to_json};
 use crate::reference::Reference;
 
-/// The version of the catalog's file.
+/// Format version of the catalog file.
 pub const VERSION: u64 = 1;
 
-/// One image.
+/// The catalog entry of one image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The image's manifest.
     pub manifest: Descriptor,
-    /// Those that it had before its layers were compressed: services name them, and nodes ask for what they name.
+    /// The image's manifests from before its layers were compressed. Services may still reference them, and nodes
+    /// request them by digest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Descriptor>,
-    /// Its layers' bytes when uncompressed.
+    /// Total uncompressed size of the layers, in bytes.
     pub size: u64,
-    /// When it was added here: seconds since the epoch.
+    /// When the image was added to this store, in seconds since the Unix epoch.
     pub added: i64,
-    /// Canonical `domain/path:tag`.
+    /// Tags in canonical `domain/path:tag` form.
     pub tags: BTreeSet<String>,
-    /// Canonical `domain/path@digest`.
+    /// Repository digests in canonical `domain/path@digest` form.
     pub digests: BTreeSet<String>,
-    /// The uncompressed bytes of each layer, bottom first; records of before this field have none.
+    /// Uncompressed size of each layer in bytes, bottom first. Empty in records written before this field existed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub layer_sizes: Vec<u64>,
-    /// When a name of it last came from a registry or an archive, or was given: seconds since the epoch.
+    /// When the image was last pulled, loaded or tagged, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tagged: Option<i64>,
-    /// When each of its tags was given, or came again: seconds since the epoch.
+    /// When each tag was last assigned, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tag_times: BTreeMap<String, i64>,
-    /// Tags that mean more than this image: an index, all of whose platforms are kept with them, and of `registry.orca` what they mean
-    /// to all managers.
+    /// Top-level digests of tags that refer to more than this image. This is either an index, whose platforms are all
+    /// retained with the tag, or the digest on which all managers agree for a `registry.orca` tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub whole: BTreeMap<String, Digest>,
 }
 
-/// All images by id, which is their config's digest.
+/// All images, keyed by image ID (the digest of the config).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     version: u64,
     images: BTreeMap<Digest, Record>,
-    /// When names of `registry.orca` were removed: seconds since the epoch.
+    /// When each removed `registry.orca` tag was removed, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     withdrawn: BTreeMap<String, i64>,
 }
@@ -69,17 +70,17 @@ impl Default for Catalog {
     }
 }
 
-/// The version alone, read before the rest, whose shape it tells.
+/// The version field of the catalog file. It is parsed first, because it determines the format of the rest.
 #[derive(Deserialize)]
 struct Versioned {
     version: u64,
 }
 
 impl Catalog {
-    /// Reads the catalog's file.
+    /// Parses the catalog file. `path` is used only in error messages.
     ///
     /// # Errors
-    /// [`Error::StoreVersion`] if another version wrote it, [`Error::InvalidDocument`]. `path` is for the message.
+    /// Returns [`Error::StoreVersion`] if the file has a different format version, or [`Error::InvalidDocument`].
     pub fn parse(path: &std::path::Path, bytes: &[u8]) -> Result<Catalog> {
         let what = path.display().to_string();
         let Versioned { version: found } = parse_json(&what, bytes)?;
@@ -89,20 +90,20 @@ impl Catalog {
         parse_json(&what, bytes)
     }
 
-    /// The catalog's file.
+    /// Serializes the catalog.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`], which can't happen to data of these types.
+    /// The signature allows [`Error::InvalidDocument`], but these types always serialize.
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
         to_json("image catalog", self)
     }
 
-    /// All images.
+    /// Returns all images with their IDs.
     pub fn images(&self) -> impl Iterator<Item = (&Digest, &Record)> {
         self.images.iter()
     }
 
-    /// The digests by which others name the images that got a tag last; no more than `most`.
+    /// Returns up to `most` manifest and index digests of the most recently tagged images.
     pub fn latest(&self, most: usize) -> BTreeSet<Digest> {
         let mut tagged: Vec<&Record> = self.images.values().filter(|record| !record.tags.is_empty()).collect();
         tagged.sort_by_key(|record| std::cmp::Reverse(record.tags.iter().map(|tag| record.named_at(tag)).max()));
@@ -113,13 +114,12 @@ impl Catalog {
         tagged.into_iter().flat_map(digests).take(most).collect()
     }
 
-    /// The image `id`.
     pub fn get(&self, id: &Digest) -> Option<&Record> {
         self.images.get(id)
     }
 
-    /// Adds an image of layers that have so many bytes uncompressed, bottom first; it came at `now`. One that is there
-    /// keeps its manifest, its names and when it was added.
+    /// Adds an image at time `now`. `layer_sizes` are the uncompressed sizes, bottom first. An existing image keeps its
+    /// manifest, names and time added.
     pub fn add(&mut self, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
         let record = self.images.entry(id).or_insert_with(|| Record {
             manifest,
@@ -137,8 +137,8 @@ impl Catalog {
         record.touch(now);
     }
 
-    /// Gives `id` another manifest, of the same layers in another compression. It goes on being known by the one
-    /// before.
+    /// Replaces the manifest of `id` with a manifest for the same layers in another compression. The old manifest
+    /// digest still resolves to the image.
     pub fn replace_manifest(&mut self, id: &Digest, manifest: Descriptor) {
         if let Some(record) = self.images.get_mut(id)
             && record.manifest != manifest
@@ -148,7 +148,7 @@ impl Catalog {
         }
     }
 
-    /// Notes that a registry has `id` under `name@digest`.
+    /// Records that a registry stores image `id` as `name@digest`.
     pub fn add_digest(&mut self, name: &Reference, digest: Digest, id: &Digest) {
         let name = name.at_digest(digest).to_string();
         if let Some(record) = self.images.get_mut(id) {
@@ -156,7 +156,7 @@ impl Catalog {
         }
     }
 
-    /// The canonical tags of `repository` (canonical, without tag) and the images that they mean.
+    /// Returns the canonical tags of `repository` (a canonical name without a tag), each with its image ID.
     pub fn tags_of(&self, repository: &str) -> Vec<(String, Digest)> {
         let prefix = format!("{repository}:");
         let tags = |(id, record): (&Digest, &Record)| {
@@ -168,10 +168,10 @@ impl Catalog {
         found
     }
 
-    /// Makes `name` (tag `latest` if it gives none) mean `id` from `now` on, whatever it meant before.
+    /// Tags image `id` as `name` at time `now`, moving the tag from any other image. The default tag is `latest`.
     ///
     /// # Errors
-    /// [`Error::TagNeeded`] if `name` has a digest, [`Error::NoSuchImage`].
+    /// Returns [`Error::TagNeeded`] if `name` has a digest, or [`Error::NoSuchImage`].
     pub fn tag(&mut self, name: &Reference, id: &Digest, now: i64) -> Result<()> {
         if name.digest().is_some() {
             return Err(Error::TagNeeded { reference: name.familiar() });
@@ -192,11 +192,11 @@ impl Catalog {
         Ok(())
     }
 
-    /// The image that `text` means: a name, an id with or without `sha256:`, an id's beginning, or `name@digest`. Names go
-    /// before id prefixes, as in Docker.
+    /// Resolves `text` to an image ID. Accepts a name, `name@digest`, an ID with or without `sha256:`, or an ID prefix.
+    /// As in Docker, names take precedence over ID prefixes.
     ///
     /// # Errors
-    /// [`Error::NoSuchImage`], [`Error::AmbiguousId`] with the ids it could be.
+    /// Returns [`Error::NoSuchImage`], or [`Error::AmbiguousId`] with the matching IDs.
     pub fn resolve(&self, text: &str) -> Result<Digest> {
         if let Some(id) = self.by_name(text) {
             return Ok(id);
@@ -245,12 +245,12 @@ impl Catalog {
 }
 
 impl Record {
-    /// The digests under which registries have it.
+    /// Returns the digests under which registries store the image.
     pub fn registry_digests(&self) -> impl Iterator<Item = Digest> {
         self.digests.iter().filter_map(|name| name.rsplit_once('@')?.1.parse().ok())
     }
 
-    /// Its manifests, that of now first.
+    /// Returns the image's manifests, starting with the current manifest.
     pub fn manifests(&self) -> impl Iterator<Item = &Descriptor> {
         std::iter::once(&self.manifest).chain(&self.earlier)
     }
@@ -259,35 +259,35 @@ impl Record {
         self.manifests().any(|manifest| manifest.digest == *digest)
     }
 
-    /// Whether one of its manifests is this, or a registry has it under this.
+    /// Returns whether `digest` is one of the image's manifest, registry or top-level digests.
     pub fn has_digest(&self, digest: &Digest) -> bool {
         self.has_manifest(digest) || self.registry_digests().any(|own| own == *digest) || self.keeps_whole(digest)
     }
 
-    /// Whether one of its tags means this.
+    /// Returns whether one of the image's tags has `digest` as its top-level manifest or index.
     fn keeps_whole(&self, digest: &Digest) -> bool {
         self.whole.values().any(|own| own == digest)
     }
 
-    /// Those under which the repository of `name` has it.
+    /// Returns the image's digests in the repository of `name`.
     pub fn digests_of(&self, name: &Reference) -> Vec<Digest> {
         let prefix = format!("{}@", name.name());
         self.digests.iter().filter_map(|own| own.strip_prefix(&prefix)?.parse().ok()).collect()
     }
 
-    /// When it got the canonical `tag`.
+    /// Returns when the canonical `tag` was assigned to the image.
     pub fn named_at(&self, tag: &str) -> i64 {
         self.tag_times.get(tag).copied().or(self.tagged).unwrap_or(self.added)
     }
 
-    /// Notes that it came, or got a name, at `now`.
+    /// Records that the image was received or tagged at `now`.
     fn touch(&mut self, now: i64) {
-        // Tags of before their times were kept have had that of the record, which changes now.
+        // Tags from older records fall back to the record's time. Save that time per tag before it changes.
         self.tag_times = self.tags.iter().map(|tag| (tag.clone(), self.named_at(tag))).collect();
         self.tagged = Some(now);
     }
 
-    /// Whether it had the canonical `tag`, which it has no more.
+    /// Removes the canonical `tag`. Returns whether the image had it.
     fn drop_tag(&mut self, tag: &str) -> bool {
         self.tag_times.remove(tag);
         self.whole.remove(tag);
@@ -300,7 +300,7 @@ impl Record {
     }
 }
 
-/// A canonical name as people write it.
+/// Converts a canonical name to its familiar (short) form.
 pub(crate) fn familiar(name: &str) -> String {
     name.parse::<Reference>().map_or_else(|_| name.to_owned(), |name| name.familiar())
 }

@@ -1,4 +1,4 @@
-//! `image prune`: which images nobody needs.
+//! Selects unused images for `image prune`.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +7,32 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::reference::CLUSTER_DOMAIN;
 
-/// One `--filter`.
+/// A `--filter` of `image prune`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
-    /// Only images made before this time, in seconds since the epoch.
+    /// Matches images created before this time, in seconds since the Unix epoch.
     Until(i64),
-    /// Only images with this label, and with this value if there is one.
+    /// Matches images that have this label and, if given, this value.
     Label(String, Option<String>),
-    /// Only images without it.
+    /// Matches images that do not have this label (with this value, if given).
     NotLabel(String, Option<String>),
 }
 
-/// What `image prune` takes.
+/// The options of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PruneRules {
-    /// Also images with names that no container uses.
+    /// Whether to also remove tagged images that no container uses.
     pub all: bool,
-    /// All must hold.
+    /// An image is removed only if it matches all filters.
     pub filters: Vec<Filter>,
 }
 
 impl Filter {
-    /// Reads `label=KEY[=VALUE]`, `label!=KEY[=VALUE]`; `until` gives the time that its value means.
+    /// Parses `label=KEY[=VALUE]`, `label!=KEY[=VALUE]` or `until=TIME`. The `until` callback converts `TIME` to a
+    /// timestamp.
     ///
     /// # Errors
-    /// [`Error::InvalidFilter`].
+    /// Returns [`Error::InvalidFilter`].
     pub fn parse(text: &str, until: impl Fn(&str) -> Option<i64>) -> Result<Filter> {
         let invalid = |reason| Error::InvalidFilter { text: text.to_owned(), reason };
         let (key, value) = text.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE"))?;
@@ -49,7 +50,7 @@ impl Filter {
         }
     }
 
-    /// Whether an image that was made at `created` and has these labels passes.
+    /// Returns whether an image with this creation time and these labels matches the filter.
     pub fn passes(&self, created: i64, labels: &BTreeMap<String, String>) -> bool {
         let has = |key: &String, value: &Option<String>| {
             labels.get(key).is_some_and(|found| value.as_ref().is_none_or(|value| found == value))
@@ -63,8 +64,8 @@ impl Filter {
 }
 
 impl Catalog {
-    /// Removes the images without a tag, and with `all` those with names, unless a container uses them, other nodes count on them or
-    /// `passes` says no.
+    /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that have a
+    /// `registry.orca` tag (other nodes depend on them), or that `passes` rejects.
     pub fn prune(&mut self, users: &Users, all: bool, passes: impl Fn(&Digest) -> bool) -> Vec<Removal> {
         let published = format!("{CLUSTER_DOMAIN}/");
         let goes = |record: &Record| match all {

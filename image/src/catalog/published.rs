@@ -1,4 +1,4 @@
-//! What names of `registry.orca`, which the managers share, mean to one of them, and what it has missed.
+//! Tags of `registry.orca`, which all managers share: one manager's view of them, and the updates that it has missed.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use super::Catalog;
 use crate::digest::Digest;
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 
-/// How long a removed name is remembered, in seconds: a manager that was away for longer would bring it back.
+/// How long a removed tag is remembered, in seconds. A manager that is offline for longer would restore the tag.
 const REMEMBERED: i64 = 90 * 86_400;
 
-/// What a name means, and since when. Of two meanings the greater one counts.
+/// The digest that a tag points to, and when it was set. If two records conflict, the greater (newer) record wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Meaning {
-    /// Seconds since 1970.
+    /// When the tag was set or removed, in seconds since the Unix epoch.
     pub since: i64,
-    /// Of the manifest or index; none: the name was removed.
+    /// Digest of the manifest or index. `None` if the tag was removed.
     pub digest: Option<Digest>,
 }
 
-/// Meanings by canonical name.
+/// Tag records, keyed by canonical name.
 pub type Published = BTreeMap<String, Meaning>;
 
-/// What of `others` is newer than `own`, and not the same.
+/// Returns the newest records in `others` that are missing from `own`, or that are newer and have a different digest.
 pub fn missed(own: &Published, others: impl IntoIterator<Item = Published>) -> Published {
     let mut newest = Published::new();
     for (name, meaning) in others.into_iter().flatten() {
@@ -35,13 +35,14 @@ pub fn missed(own: &Published, others: impl IntoIterator<Item = Published>) -> P
 }
 
 impl Catalog {
-    /// The canonical names of `registry.orca` that images have here.
+    /// Returns the canonical `registry.orca` tags of the local images.
     pub fn published(&self) -> impl Iterator<Item = &String> {
         let is_published = |name: &&String| name.strip_prefix(CLUSTER_DOMAIN).is_some_and(|rest| rest.starts_with('/'));
         self.images.values().flat_map(|record| &record.tags).filter(is_published)
     }
 
-    /// The manifest or index that is kept with a name, by its tag or digest, for every platform.
+    /// Returns the digest of the top-level manifest or index, covering all platforms, that is retained for a name. The
+    /// name may have a tag or a digest.
     pub fn whole(&self, text: &str) -> Option<Digest> {
         let name = text.parse::<Reference>().ok()?.with_default_tag();
         let (tag, repository) = (name.to_string(), format!("{}:", name.name()));
@@ -52,19 +53,20 @@ impl Catalog {
         self.images.values().flat_map(|record| &record.whole).find(is_meant).map(|(_, digest)| *digest)
     }
 
-    /// Keeps all of a manifest or index with the canonical `tag`, if an image has it here.
+    /// Records `digest` as the top-level manifest or index of the canonical `tag`, so that all its content is retained.
+    /// Does nothing if no image has the tag.
     pub fn keep_whole(&mut self, tag: &str, digest: Digest) {
         for record in self.images.values_mut().filter(|record| record.tags.contains(tag)) {
             record.whole.insert(tag.to_owned(), digest);
         }
     }
 
-    /// Those that were removed, and when.
+    /// Returns the removed `registry.orca` tags with their removal times.
     pub fn withdrawn(&self) -> &BTreeMap<String, i64> {
         &self.withdrawn
     }
 
-    /// Remembers that the canonical `name` has been removed at `since`.
+    /// Records that the canonical tag `name` was removed at `since`.
     pub fn withdraw(&mut self, name: String, since: i64) {
         self.withdrawn.insert(name, since);
         let newest = self.withdrawn.values().copied().max().unwrap_or_default();
@@ -89,7 +91,7 @@ mod tests {
         let first =
             published(&[("a", 6, Some(2)), ("b", 4, Some(2)), ("c", 4, Some(1)), ("d", 9, Some(1)), ("e", 1, None)]);
         let second = published(&[("a", 7, None), ("b", 5, None), ("f", 1, Some(3))]);
-        // What means the same stays as it is, and what is removed elsewhere is remembered here too.
+        // A newer record with the same digest is ignored. Removals on other managers are recorded locally too.
         let expected = published(&[("a", 7, None), ("e", 1, None), ("f", 1, Some(3))]);
         assert_eq!(missed(&own, [first.clone(), second.clone()]), expected);
         assert_eq!(missed(&own, [second, first]), expected);
@@ -119,7 +121,7 @@ mod tests {
         assert_eq!(catalog.whole("registry.orca/app"), Some(top[0]));
         assert_eq!(catalog.whole(&name("b").at_digest(top[1]).to_string()), Some(top[1]));
         assert_eq!(catalog.whole(&format!("registry.orca/other@{}", top[1])), None);
-        // Another meaning, and none.
+        // Retagging and removing both clear the top-level digest.
         catalog.tag(&name("b"), &image, 1).unwrap();
         catalog.remove("registry.orca/app", &Users::new(), false).unwrap();
         assert_eq!((catalog.whole("registry.orca/app:b"), catalog.whole("registry.orca/app")), (None, None));

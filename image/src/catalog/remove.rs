@@ -1,4 +1,4 @@
-//! Docker's rules of `rmi`: when a name goes, when the image goes, and what holds it.
+//! Docker's rules for `rmi`: when a name is untagged, when the image is deleted, and what prevents removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,32 +10,36 @@ use crate::reference::Reference;
 /// A container that uses an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Its id, shortened.
+    /// The short container ID.
     pub container: String,
-    /// Whether it runs; one that doesn't may still be started.
+    /// Whether the container is running. A stopped container may still be started again.
     pub running: bool,
 }
 
-/// One container of each image that is in use; a running one if there is any.
+/// One container per image in use, preferably a running container.
 pub type Users = BTreeMap<Digest, User>;
 
-/// What a removal did, in Docker's words.
+/// One effect of removing an image, as Docker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// A name, in familiar form, no longer means the image.
+    /// This name, in familiar form, was removed from the image.
     Untagged(String),
-    /// The image is gone from the catalog; its content goes with the next collection.
+    /// The image was deleted from the catalog. The next garbage collection deletes its content.
     Deleted(Digest),
 }
 
 impl Catalog {
-    /// Removes what `text` means. A name is untagged, and with its last name the image goes; an id removes the image with
-    /// its names if they are at most one tag of one repository, or by `force`. An image that a container uses stays, so
-    /// that the container can be started again: `force` takes its names only, and not by id while the container runs.
+    /// Removes the name or image that `text` refers to.
+    ///
+    /// - By name: the name is untagged, and the image is deleted with its last name.
+    /// - By ID: the image and its names are removed. This needs `force` if the image has several tags or repositories.
+    ///
+    /// An image that a container uses is never deleted, so that the container can be restarted. `force` removes only
+    /// its names, and removal by ID fails while the container is running.
     ///
     /// # Errors
-    /// [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::ManyNames`], [`Error::NameInUse`], [`Error::InUse`];
-    /// nothing changes then.
+    /// Returns [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::ManyNames`], [`Error::NameInUse`] or
+    /// [`Error::InUse`]. The catalog is then unchanged.
     pub fn remove(&mut self, text: &str, users: &Users, force: bool) -> Result<Vec<Removal>> {
         let id = self.resolve(text)?;
         let name = self.by_name(text).and_then(|_| text.parse::<Reference>().ok()).map(Reference::with_default_tag);
@@ -76,14 +80,14 @@ impl Record {
         if self.drop_tag(&canonical) || self.digests.remove(&canonical) {
             dropped.push(canonical);
         } else if let Some(digest) = name.digest() {
-            // Known by its manifest's digest alone: what names the image in this repository goes.
+            // The reference matched only by digest. Remove the image's matching entry for this repository.
             let other = name.at_digest(*digest).to_string();
             dropped.extend(self.digests.take(&other));
         }
         let repository = name.name();
         let tagged = self.tags.iter().any(|tag| tag.starts_with(&format!("{repository}:")));
         if !tagged {
-            // Digests of a repository that has no tag of the image any more would hold it for nobody.
+            // Without a tag in this repository, its digests would keep the image alive for no reason.
             let prefix = format!("{repository}@");
             let (gone, kept): (BTreeSet<_>, BTreeSet<_>) =
                 std::mem::take(&mut self.digests).into_iter().partition(|digest| digest.starts_with(&prefix));
@@ -108,7 +112,7 @@ impl Record {
         Ok(std::mem::take(&mut self.tags).into_iter().chain(std::mem::take(&mut self.digests)).collect())
     }
 
-    /// Whether its names are at most one tag, and all of one repository.
+    /// Returns whether the image has at most one tag and all its names are in one repository.
     fn has_one_name(&self) -> bool {
         let repository = |name: &String| name.parse::<Reference>().map_or_else(|_| name.clone(), |name| name.name());
         let repositories: BTreeSet<String> = self.tags.iter().chain(&self.digests).map(repository).collect();

@@ -74,7 +74,7 @@ fn untagged(text: &str) -> Removal {
 #[test]
 fn a_name_goes_and_with_the_last_one_the_image() {
     let none = Users::new();
-    // With another name left, it doesn't matter that a container uses the image.
+    // If another name remains, untagging succeeds even though a container uses the image.
     assert_eq!(catalog().remove("app", &used(true), false).unwrap(), [untagged("app:latest")]);
     let mut one_name = catalog();
     one_name.remove("app", &none, false).unwrap();
@@ -131,7 +131,7 @@ fn prune_takes_what_has_no_tag_and_no_container() {
     assert_eq!(catalog.clone().prune(&used(false), false, |_| true), []);
     assert_eq!(catalog.clone().prune(&none, false, |_| false), []);
     assert_eq!(catalog.clone().prune(&none, false, |_| true), [Removal::Deleted(id(1))]);
-    // Other nodes count on what is published.
+    // Other nodes depend on images with a `registry.orca` tag.
     let mut published = catalog.clone();
     published.tag(&"registry.orca/app:1".parse().unwrap(), &id(2), NOW).unwrap();
     assert!(!published.prune(&none, true, |_| true).contains(&Removal::Deleted(id(2))));
@@ -164,7 +164,7 @@ fn filters_are_read_and_pass_what_they_say() {
 fn an_image_is_known_by_the_manifest_that_it_had() {
     let mut catalog = catalog();
     catalog.replace_manifest(&id(1), Descriptor::new(MEDIA_MANIFEST, id(200), 7));
-    // Another push of the same may have done it already.
+    // A concurrent push of the same image may already have replaced the manifest.
     catalog.replace_manifest(&id(1), Descriptor::new(MEDIA_MANIFEST, id(200), 7));
     for digest in [id(101), id(200)] {
         assert!(catalog.get(&id(1)).unwrap().has_digest(&digest));
@@ -188,13 +188,13 @@ fn a_tag_moves() {
     assert!(catalog.tag(&name("x"), &id(9), NOW).is_err());
 }
 
-/// Version 1 as released: it must be read, and written byte for byte, for ever.
+/// The released version 1 format must always be readable, and must be written back byte for byte.
 #[test]
 fn golden_file_of_version_1() {
     let golden = include_bytes!("../../tests/golden/index-v1.json");
     let path = std::path::Path::new("index.json");
     let mut expected = catalog();
-    // Of before these were kept.
+    // The golden file predates these fields.
     for record in expected.images.values_mut() {
         record.layer_sizes.clear();
         record.tag_times.clear();
@@ -202,7 +202,7 @@ fn golden_file_of_version_1() {
     }
     assert_eq!(Catalog::parse(path, golden).unwrap(), expected);
     assert_eq!(expected.to_bytes().unwrap(), golden.trim_ascii_end());
-    // Its tags keep the time that they had when another one comes.
+    // Existing tags keep their time when another tag is added.
     let mut newer = expected;
     newer.tag(&name("other"), &id(1), NOW + 1).unwrap();
     newer.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![1000], NOW + 1);

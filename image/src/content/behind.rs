@@ -1,35 +1,37 @@
-//! Syncing a large file while it is still written. The kernel would leave the disk idle until the sync at the end, and the writer idle
-//! from then on. Merely beginning the writes (`sync_file_range`) is not enough where the disk has a large cache, as virtual ones do.
+//! Syncs a large file in the background while it is being written.
+//!
+//! Otherwise the disk would be idle until the final sync, and the writer idle during it. Only starting the writeback
+//! (`sync_file_range`) is not enough for disks with a large cache, such as virtual disks.
 
 use std::fs::File;
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
-/// Bytes that are written between the beginnings of two syncs, at least.
+/// Minimum number of bytes written between the starts of two syncs.
 const BETWEEN: usize = 32 << 20;
 
-/// The syncs behind the writer of one file, one at a time.
+/// Runs the background syncs of one file, one at a time.
 #[derive(Default)]
 pub(super) struct Behind {
     unsynced: usize,
     syncing: Option<JoinHandle<io::Result<()>>>,
-    /// The kernel tells of lost writes only once: the sync at the end would succeed.
+    /// The error of a background sync. The kernel reports lost writes only once, so the final sync would succeed.
     failure: Option<io::Error>,
 }
 
 impl Behind {
-    /// Notes that `file` has so many bytes more. It never waits for the disk.
+    /// Records that `bytes` more were written to `file`, and starts a sync if one is due. Never waits for the disk.
     pub(super) fn wrote(&mut self, file: &File, bytes: usize) {
         self.unsynced = self.unsynced.saturating_add(bytes);
         if self.unsynced >= BETWEEN && self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
             self.wait();
             self.unsynced = 0;
-            // Without a descriptor or a thread, more is left for the end.
+            // If the descriptor cannot be cloned or the thread cannot start, a later sync covers this data.
             self.syncing = file.try_clone().and_then(|file| Builder::new().spawn(move || file.sync_data())).ok();
         }
     }
 
-    /// Makes all of `file` durable.
+    /// Syncs the rest of `file` to disk, or returns the error of an earlier background sync.
     pub(super) fn finish(mut self, file: &File) -> io::Result<()> {
         self.wait();
         self.failure.map_or_else(|| file.sync_all(), Err)

@@ -1,4 +1,4 @@
-//! Blobs that are still coming: who wants the same one can have what is here of it.
+//! Tracks blobs that are still being written, so that other readers can use the partial content.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -9,38 +9,38 @@ use tokio::sync::watch;
 
 use crate::digest::Digest;
 
-/// A blob on its way. Nothing of it is verified before its end.
+/// A blob that is still being written. Its content is unverified until it is complete.
 pub(crate) struct Coming {
-    /// What has been written of it.
+    /// The partially written file.
     pub(crate) file: File,
-    /// Bytes that it is to have.
+    /// Expected final size, in bytes.
     pub(crate) size: u64,
     have: watch::Sender<u64>,
 }
 
 impl Coming {
-    /// Notes how many bytes are here.
+    /// Publishes the number of bytes written so far.
     pub(super) fn grow(&self, have: u64) {
         self.have.send_replace(have);
     }
 
-    /// Waits until so many bytes are here; `None` if no more have come for `patience`.
+    /// Waits until at least `bytes` bytes are written. Returns `None` if there is no progress within the timeout.
     pub(crate) async fn reach(&self, bytes: u64, patience: Duration) -> Option<()> {
         let mut have = self.have.subscribe();
         while *have.borrow_and_update() < bytes {
-            // It fails only without a sender, which is this one.
+            // `changed` fails only if the sender is dropped, and `self` owns the sender.
             let _ = tokio::time::timeout(patience, have.changed()).await.ok()?;
         }
         Some(())
     }
 }
 
-/// Those of a store, for as long as somebody writes them or reads them so.
+/// The in-flight blobs of a store. An entry lives as long as a writer or reader holds the blob.
 #[derive(Default)]
 pub(super) struct Arrivals(Mutex<HashMap<Digest, Weak<Coming>>>);
 
 impl Arrivals {
-    /// Adds one; of several that are the same the last is known.
+    /// Registers a blob, replacing any earlier entry with the same digest.
     pub(super) fn add(&self, digest: Digest, file: File, size: u64) -> Arc<Coming> {
         let coming = Arc::new(Coming { file, size, have: watch::Sender::new(0) });
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Taking a blob in while learning what it is as a layer: one pass, nothing held in memory.
+//! Stages a blob and computes its diff ID in a single streaming pass.
 
 use std::cell::Cell;
 use std::io::{self, Read, Write};
@@ -10,35 +10,36 @@ use crate::digest::{Digest, HashingReader, drain};
 use crate::error::{Error, Result};
 use crate::manifest::Descriptor;
 
-/// A staged blob, and what it is when uncompressed.
+/// A staged blob with its compression and the digest of its uncompressed content.
 pub(crate) struct Ingested {
     pub(crate) blob: StagedBlob,
     pub(crate) compression: Compression,
-    /// Digest and size of the uncompressed content, or why it doesn't uncompress.
+    /// Digest and size of the uncompressed content, or the decompression error.
     pub(crate) diff: Diff,
 }
 
 impl Ingested {
-    /// A blob that isn't compressed: its digest is its diff id.
+    /// Wraps an uncompressed blob, whose digest is also its diff ID.
     pub(crate) fn uncompressed(blob: StagedBlob) -> Ingested {
         let diff = Ok((blob.digest, blob.size));
         Ingested { blob, compression: Compression::None, diff }
     }
 
-    /// The blob as a layer of a manifest made here.
+    /// Returns the layer descriptor of the blob, for a locally created manifest.
     pub(crate) fn layer_descriptor(&self) -> Descriptor {
         Descriptor::new(self.compression.layer_media_type(), self.blob.digest, self.blob.size)
     }
 }
 
-/// What a blob is when uncompressed: digest and size, or why it doesn't uncompress.
+/// The digest and size of a blob's uncompressed content, or the decompression error.
 type Diff = Result<(Digest, u64), String>;
 
-/// Writes all of `source` into staging, computing the digests of the blob and of its uncompressed content, of which at
-/// most `limit` bytes are taken.
+/// Writes `source` to the staging directory, and computes the digests of the blob and of its uncompressed content. Both
+/// sizes are limited to `limit` bytes.
 ///
 /// # Errors
-/// [`Error::LimitExceeded`], [`Error::Io`]. That the content doesn't uncompress is no error here: not all blobs are layers.
+/// Returns [`Error::LimitExceeded`] or [`Error::Io`]. A decompression failure is not an error here, because not all
+/// blobs are layers.
 pub(crate) fn ingest(store: &ContentStore, source: impl Read, limit: u64) -> Result<Ingested> {
     let (writer, compression, diff) = pass(source, store.writer()?, limit)?;
     let blob = writer.finish()?;
@@ -46,15 +47,17 @@ pub(crate) fn ingest(store: &ContentStore, source: impl Read, limit: u64) -> Res
     Ok(Ingested { blob, compression, diff })
 }
 
-/// The same of the blob `own`, which is there already and not written again; `source` verifies it.
+/// Computes the uncompressed digest and size of the stored blob `own` without writing it again. `source` must verify
+/// the content.
 ///
 /// # Errors
-/// As [`ingest`].
+/// See [`ingest`].
 pub(crate) fn measure(source: impl Read, own: &Descriptor, limit: u64) -> Result<Diff> {
     Ok(pass(source, io::sink(), limit)?.2.unwrap_or(Ok((own.digest, own.size))))
 }
 
-/// Copies all of `source`, whose digest is for others to compute; what it is when uncompressed, if it is compressed.
+/// Copies `source` to `into`. If the content is compressed, also returns its uncompressed digest and size. The caller
+/// computes the digest of the raw bytes.
 fn pass<W: Write>(source: impl Read, into: W, limit: u64) -> Result<(W, Compression, Option<Diff>)> {
     let bounded = Limited::new(source, limit, "bytes");
     let (counted, taken) = Counted::new(bounded);
@@ -64,12 +67,12 @@ fn pass<W: Write>(source: impl Read, into: W, limit: u64) -> Result<(W, Compress
         Compression::None => None,
         _ => Some(uncompressed(compression, head, &mut tee, limit, taken)?),
     };
-    // What the decoder left unread belongs to the blob all the same.
+    // Trailing bytes that the decoder did not read are still part of the blob.
     drain(&mut tee).map_err(|error| Error::io("store", "the archive's content", error))?;
     Ok((tee.into, compression, diff))
 }
 
-/// Copies what is read through it.
+/// A reader that copies all bytes read to a writer.
 struct Tee<R, W> {
     from: R,
     into: W,

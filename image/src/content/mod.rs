@@ -1,7 +1,7 @@
-//! The content-addressed blob store: `blobs/sha256/<hex>`.
+//! The content-addressed blob store, `blobs/sha256/<hex>`.
 //!
-//! A blob is written to a file in the staging directory, hashed on the way, fsynced, and renamed into place, so a name in
-//! `blobs/` always holds whole, verified content. Reading verifies digest and size again: a disk that lies is found out.
+//! A blob is hashed while it is written to a staging file, then fsynced and renamed into place. A file in `blobs/` is
+//! therefore always complete and verified. Reads verify the digest and size again to detect disk corruption.
 
 mod behind;
 mod coming;
@@ -26,7 +26,7 @@ use self::coming::{Arrivals, Coming};
 use crate::digest::{Digest, Hasher, PIECE};
 use crate::error::{Error, Result};
 
-/// Blobs on disk. Safe for concurrent use: each write has a staging file of its own.
+/// The on-disk blob store. It is safe for concurrent use, because each write has a separate staging file.
 pub struct ContentStore {
     blobs: PathBuf,
     staging: PathBuf,
@@ -35,10 +35,10 @@ pub struct ContentStore {
 }
 
 impl ContentStore {
-    /// Opens or makes the store below `root`, with staging files in `staging` (on the same file system).
+    /// Opens or creates the store under `root`. `staging` must be on the same filesystem.
     ///
     /// # Errors
-    /// [`Error::Io`] if a directory can't be made.
+    /// Returns [`Error::Io`] if a directory cannot be created.
     pub fn open(root: &Path, staging: &Path) -> Result<ContentStore> {
         let blobs = root.join("blobs/sha256");
         for dir in [&blobs, staging] {
@@ -47,7 +47,7 @@ impl ContentStore {
         Ok(ContentStore::of(blobs, staging))
     }
 
-    /// The store below `root` as it is, to be read.
+    /// Opens the store under `root` for reading, without creating any directories.
     pub(crate) fn at(root: &Path) -> ContentStore {
         ContentStore::of(root.join("blobs/sha256"), &root.join("staging"))
     }
@@ -57,20 +57,17 @@ impl ContentStore {
         ContentStore { blobs, staging: staging.to_owned(), next, arrivals }
     }
 
-    /// Where the blob `digest` is, or would be.
+    /// Returns the path of the blob `digest`, whether or not it exists.
     pub fn path(&self, digest: &Digest) -> PathBuf {
         self.blobs.join(digest.hex())
     }
 
-    /// Whether the blob is there.
+    /// Returns whether the blob exists.
     pub fn contains(&self, digest: &Digest) -> bool {
         self.path(digest).exists()
     }
 
-    /// A new blob's writer. Dropped without [`BlobWriter::finish`], it leaves nothing behind.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns a writer for a new blob. Dropping it without calling [`BlobWriter::finish`] deletes the staging file.
     pub fn writer(&self) -> Result<BlobWriter> {
         let path = self.staging.join(format!("blob-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = File::options().write(true).create_new(true).open(&path);
@@ -79,10 +76,8 @@ impl ContentStore {
         Ok(BlobWriter { file, staged: Staged { path }, hasher, room, behind, coming: None })
     }
 
-    /// The same for a blob of which is known what it will be: others can have what is here of it already.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns a writer for a blob with a known digest and size. Other readers can access the partial content while it
+    /// is written.
     pub(crate) fn writer_of(&self, digest: &Digest, size: u64) -> Result<BlobWriter> {
         let writer = self.writer()?;
         let path = &writer.staged.path;
@@ -90,15 +85,12 @@ impl ContentStore {
         Ok(BlobWriter { coming: Some(self.arrivals.add(*digest, file, size)), ..writer })
     }
 
-    /// The blob, if it is still coming.
+    /// Returns the blob if it is currently being written.
     pub(crate) fn coming(&self, digest: &Digest) -> Option<Arc<Coming>> {
         self.arrivals.get(digest)
     }
 
     /// Stores `bytes` and returns their digest.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
     pub fn put(&self, bytes: &[u8]) -> Result<Digest> {
         let digest = Digest::of(bytes);
         if self.contains(&digest) {
@@ -110,24 +102,22 @@ impl ContentStore {
         Ok(digest)
     }
 
-    /// Stores all of `source`, which must be the blob `expected` of `size` bytes.
+    /// Stores all of `source`, which must have the digest `expected` and `size` bytes.
     ///
     /// # Errors
-    /// [`Error::DigestMismatch`] naming both digests, [`Error::SizeMismatch`], [`Error::Io`]; nothing is stored then.
+    /// Returns [`Error::DigestMismatch`] with both digests, [`Error::SizeMismatch`] or [`Error::Io`]. Nothing is stored
+    /// on error.
     pub fn put_expected(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
         self.fill(self.writer()?, source, expected, size)
     }
 
-    /// The same, and others can have what is here of it while it is [`coming`](Self::coming).
-    ///
-    /// # Errors
-    /// As [`put_expected`](Self::put_expected).
+    /// Like [`Self::put_expected`], but other readers can access the partial content while it is written.
     pub(crate) fn put_coming(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
         self.fill(self.writer_of(expected, size)?, source, expected, size)
     }
 
     fn fill(&self, mut writer: BlobWriter, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
-        // One byte more than expected is enough to know that there is too much.
+        // One extra byte is enough to detect an oversized blob.
         let mut source = BufReader::with_capacity(PIECE, source.take(size.saturating_add(1)));
         io::copy(&mut source, &mut writer).map_err(|error| Error::io("store", expected, error))?;
         let blob = writer.finish()?;
@@ -135,20 +125,17 @@ impl ContentStore {
         self.publish(blob)
     }
 
-    /// Renames a staged blob into place and makes the name durable.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Renames a staged blob into place and syncs the directory.
     pub(crate) fn publish(&self, blob: StagedBlob) -> Result<()> {
         let target = self.path(&blob.digest);
         fs::rename(&blob.staged.path, &target).map_err(|error| Error::io("rename", target.display(), error))?;
         sync_dir(&self.blobs)
     }
 
-    /// The whole blob, verified, if it has at most `limit` bytes.
+    /// Reads and verifies a blob of at most `limit` bytes.
     ///
     /// # Errors
-    /// [`Error::NoSuchBlob`], [`Error::TooLarge`], [`Error::DigestMismatch`], [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`Error::TooLarge`], [`Error::DigestMismatch`] or [`Error::Io`].
     pub fn read(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
         let (file, actual) = self.open_file(digest)?;
         if actual > limit {
@@ -161,10 +148,10 @@ impl ContentStore {
         Ok(bytes)
     }
 
-    /// A reader of the blob that fails at the end, instead of ending, if the content isn't what its name says.
+    /// Opens a blob for reading. The reader returns an error instead of EOF if the content does not match `digest`.
     ///
     /// # Errors
-    /// [`Error::NoSuchBlob`], [`Error::SizeMismatch`], [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`Error::SizeMismatch`] or [`Error::Io`].
     pub fn open_verified(&self, digest: &Digest, size: u64) -> Result<impl Read + use<>> {
         let (file, actual) = self.open_file(digest)?;
         if actual != size {
@@ -173,10 +160,10 @@ impl ContentStore {
         Ok(VerifiedReader::new(file, *digest, size))
     }
 
-    /// The blob as a file, which whoever reads it must verify.
+    /// Opens a blob and returns the file and its size. The caller must verify the content.
     ///
     /// # Errors
-    /// [`Error::NoSuchBlob`], [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`] or [`Error::Io`].
     pub(crate) fn file(&self, digest: &Digest) -> Result<(File, u64)> {
         self.open_file(digest)
     }
@@ -191,10 +178,7 @@ impl ContentStore {
         Ok((file, size))
     }
 
-    /// Removes a blob; one that isn't there is no error.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Removes a blob. A missing blob is not an error.
     pub fn remove(&self, digest: &Digest) -> Result<()> {
         match fs::remove_file(self.path(digest)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove blob", digest, error)),
@@ -202,10 +186,7 @@ impl ContentStore {
         }
     }
 
-    /// The digests of all blobs. Files with other names aren't the store's and are left out.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns the digests of all blobs. Files whose name is not a digest are skipped.
     pub fn list(&self) -> Result<Vec<Digest>> {
         let entries = fs::read_dir(&self.blobs).map_err(|error| Error::io("read", self.blobs.display(), error))?;
         let mut digests = Vec::new();
@@ -219,10 +200,10 @@ impl ContentStore {
     }
 }
 
-/// Compares what a blob should be with what it is.
+/// Checks a blob's actual digest and size against the expected values.
 ///
 /// # Errors
-/// [`Error::SizeMismatch`], [`Error::DigestMismatch`].
+/// Returns [`Error::DigestMismatch`] or [`Error::SizeMismatch`].
 pub(crate) fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, actual: u64) -> Result<()> {
     if digest != expected {
         return Err(Error::DigestMismatch { what: what.to_owned(), expected: *expected, actual: *digest });
@@ -233,25 +214,25 @@ pub(crate) fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, 
     Ok(())
 }
 
-/// Makes the names in `dir` durable.
+/// Fsyncs the directory `dir`, so that its entries survive a crash.
 pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
     let handle = File::open(dir).map_err(|error| Error::io("open", dir.display(), error))?;
     handle.sync_all().map_err(|error| Error::io("sync", dir.display(), error))
 }
 
-/// A staging file, removed on drop unless it was renamed away.
+/// A staging file that is deleted on drop, unless it was renamed.
 pub(crate) struct Staged {
     path: PathBuf,
 }
 
 impl Drop for Staged {
     fn drop(&mut self) {
-        // Gone already if it was published; what a crash leaves is removed when the store is opened.
+        // A published file no longer exists at this path. Files left by a crash are removed when the store is opened.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// Writes one blob; its name is known at the end.
+/// Writes one blob to a staging file and computes its digest.
 pub struct BlobWriter {
     file: File,
     staged: Staged,
@@ -261,22 +242,22 @@ pub struct BlobWriter {
     coming: Option<Arc<Coming>>,
 }
 
-/// A whole blob on disk, not yet under its name.
+/// A complete blob in the staging directory that is not yet published.
 pub(crate) struct StagedBlob {
     staged: Staged,
-    /// Others can have it until it has its name.
+    /// Keeps the blob available to other readers until it is published.
     _coming: Option<Arc<Coming>>,
     pub(crate) digest: Digest,
     pub(crate) size: u64,
 }
 
 impl StagedBlob {
-    /// The content as a stream.
+    /// Opens the staged file for reading.
     pub(crate) fn open(&self) -> Result<File> {
         File::open(&self.staged.path).map_err(|error| Error::io("open", self.staged.path.display(), error))
     }
 
-    /// The content, if it has at most `limit` bytes.
+    /// Reads the content. Fails if it is larger than `limit` bytes.
     pub(crate) fn read(&self, limit: u64) -> Result<Vec<u8>> {
         if self.size > limit {
             return Err(Error::TooLarge { what: format!("blob {}", self.digest), actual: self.size, limit });
@@ -286,12 +267,12 @@ impl StagedBlob {
 }
 
 impl BlobWriter {
-    /// How many bytes it has.
+    /// Returns the number of bytes written so far.
     pub(crate) fn size(&self) -> u64 {
         self.hasher.size()
     }
 
-    /// Makes the content durable and computes its digest.
+    /// Syncs the content to disk and computes its digest.
     pub(crate) fn finish(self) -> Result<StagedBlob> {
         self.behind.finish(&self.file).map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
         let size = self.hasher.size();
@@ -304,7 +285,8 @@ impl Write for BlobWriter {
         self.room.take(&self.file, &self.staged.path, bytes.len() as u64)?;
         let count = self.file.write(bytes).map_err(|error| match error.kind() {
             io::ErrorKind::Interrupted => error,
-            // Who reads an archive through this writer would take it for the archive's own error.
+            // Add the path. Otherwise a caller that tees an archive into this writer would report a read error on the
+            // archive.
             _ => Error::io("write", self.staged.path.display(), error).into(),
         })?;
         self.behind.wrote(&self.file, count);

@@ -1,11 +1,11 @@
-//! Reading that verifies.
+//! A reader that verifies the digest and size of a blob.
 
 use std::io::{self, Read};
 
 use super::verify;
 use crate::digest::{Digest, Hasher};
 
-/// Passes a blob through and, where it ends, fails unless its digest and size are the expected ones.
+/// A reader that fails at EOF unless the blob had the expected digest and size.
 pub(crate) struct VerifiedReader<R> {
     inner: R,
     expected: Digest,

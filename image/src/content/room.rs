@@ -1,25 +1,26 @@
-//! Disk that images leave to others: what runs on a node goes on writing logs and state, however large an image is that comes.
+//! Reserves free disk space, so that running containers can still write logs and state however large an incoming image
+//! is.
 
 use std::fs::File;
 use std::path::Path;
 
 use crate::error::{Error, Result};
 
-/// What stays free: this part of the disk, and at most so many bytes.
+/// The reserve is the disk size divided by this number, up to `KEPT_MAX` bytes.
 const PART: u64 = 50;
 const KEPT_MAX: u64 = 1 << 30;
-/// Bytes that are written between two looks at the disk.
+/// Number of bytes written between two checks of the free space.
 const BETWEEN: u64 = 1 << 20;
 
-/// How many bytes may still be written before the next look.
+/// The number of bytes that may be written before the free space is checked again.
 #[derive(Default)]
 pub(crate) struct Room(u64);
 
 impl Room {
-    /// Takes room for `bytes` more in `file`, which is at `path`.
+    /// Accounts for writing `bytes` more to `file`, which is at `path`.
     ///
     /// # Errors
-    /// [`Error::DiskFull`]; [`Error::Io`].
+    /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].
     pub(crate) fn take(&mut self, file: &File, path: &Path, bytes: u64) -> Result<()> {
         if self.0 < bytes {
             let disk =
@@ -35,7 +36,7 @@ impl Room {
     }
 }
 
-/// How much of a disk of `size` bytes stays free.
+/// Returns the number of bytes to keep free on a disk of `size` bytes.
 fn kept(size: u64) -> u64 {
     (size / PART).min(KEPT_MAX)
 }
@@ -48,7 +49,7 @@ mod tests {
     fn a_small_part_stays_free() {
         assert_eq!(kept(100 << 20), 2 << 20);
         assert_eq!(kept(4 << 40), 1 << 30);
-        // A file system without a size of its own is never full.
+        // A filesystem that reports no size is never considered full.
         assert_eq!(kept(0), 0);
     }
 }

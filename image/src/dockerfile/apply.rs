@@ -1,13 +1,13 @@
-//! What instructions make of an image's config, and nothing else.
+//! Applies Dockerfile instructions to an image config.
 
 use super::expand::check_size;
 use super::{Command, Expander, Kind, Reason};
 use crate::manifest::{PORT_LIMIT, RunConfig, Unit};
 
-/// Applies an instruction that only edits the config; the others leave it alone.
+/// Applies an instruction that only modifies the config. Other instructions are ignored.
 ///
 /// # Errors
-/// What is wrong with the instruction.
+/// Returns the reason if the instruction is invalid.
 pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Result<(), Reason> {
     match kind {
         Kind::Cmd(own) => config.cmd = Some(command(config, own)),
@@ -23,7 +23,7 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
         }
         Kind::Expose(words) => {
             let mut count = 0;
-            // A variable may have several.
+            // A variable may expand to several ports.
             for port in expander.all(words)?.iter().flat_map(|word| word.split_whitespace()) {
                 let ports = ports(port)?;
                 count += ports.len();
@@ -58,13 +58,13 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
     Ok(())
 }
 
-/// Bytes of what instructions add to, line by line.
+/// Returns the total size, in bytes, of the config fields that grow with each instruction.
 fn size(config: &RunConfig) -> usize {
     let labels = config.labels.iter().flat_map(|(key, value)| [key, value]);
     config.env.iter().chain(labels).chain(config.volumes.keys()).chain([&config.working_dir]).map(String::len).sum()
 }
 
-/// Names and values, if `config` has room for them.
+/// Expands names and values. Fails if adding them would make `config` exceed the size limit.
 fn expanded(
     pairs: &[(String, String)],
     expander: &Expander<'_>,
@@ -82,7 +82,7 @@ fn expanded(
     Ok(pairs)
 }
 
-/// JSON form as it is, shell form behind the config's shell.
+/// Returns the argv of a command. Exec form is used as is; shell form is appended to the config's shell.
 fn command(config: &RunConfig, command: &Command) -> Vec<String> {
     match command {
         Command::Exec(argv) => argv.clone(),
@@ -90,15 +90,15 @@ fn command(config: &RunConfig, command: &Command) -> Vec<String> {
     }
 }
 
-/// A shell-form command as it is run.
+/// Returns the argv that runs a shell-form command.
 pub fn shell_form(config: &RunConfig, line: &str) -> Vec<String> {
     let mut argv = config.shell_prefix();
     argv.push(line.to_owned());
     argv
 }
 
-/// `80`, `80/udp`, `8000-8010/tcp` as `port/protocol` keys. As in BuildKit, a port of the host before that counts for nothing; a check
-/// tells of it.
+/// Parses `80`, `80/udp` or `8000-8010/tcp` into `port/protocol` keys. As in BuildKit, a host port prefix is ignored; a
+/// build check warns about it.
 fn ports(text: &str) -> Result<Vec<String>, Reason> {
     let invalid = || format!("{text:?} is not a port, port/protocol or first-last/protocol");
     let own = text.rsplit(':').next().unwrap_or_default();
@@ -128,7 +128,7 @@ fn signal(text: &str) -> Result<String, Reason> {
     if number || named { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a signal")) }
 }
 
-/// The signals of signal(7), without SIG.
+/// The signal names from signal(7), without the `SIG` prefix.
 const SIGNALS: [&str; 33] = [
     "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL", "PIPE", "POLL",
     "PROF", "PWR", "QUIT", "SEGV", "STKFLT", "STOP", "SYS", "TERM", "TRAP", "TSTP", "TTIN", "TTOU", "URG", "USR1",
@@ -142,7 +142,7 @@ fn single(name: &str, text: &str) -> Result<String, Reason> {
     Ok(text.to_owned())
 }
 
-/// Changes the working directory to `path`, seen from the present one.
+/// Sets the working directory to `path`. A relative path is resolved against the current working directory.
 pub fn set_working_dir(config: &mut RunConfig, path: &str) {
     config.working_dir = match path.starts_with('/') {
         true => clean(path),
@@ -150,7 +150,7 @@ pub fn set_working_dir(config: &mut RunConfig, path: &str) {
     };
 }
 
-/// An absolute path, cleaned as Go's `path.Clean` does.
+/// Returns `path` as an absolute path, normalized like Go's `path.Clean`.
 pub fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {

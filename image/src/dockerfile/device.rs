@@ -1,21 +1,18 @@
-//! `RUN --device=…`: devices that files of their vendors describe (CDI).
+//! Parses `RUN --device=…`, which names a Container Device Interface (CDI) device.
 
 use super::Reason;
 
-/// A device that one RUN asks for.
+/// A device that a RUN instruction requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
-    /// `vendor.com/class=name`; without a name the first of its class, with `*` all of them.
+    /// `vendor.com/class=name`. Without a name, selects the first device of the class; `*` selects all.
     pub name: String,
-    /// Without it the RUN fails.
+    /// Whether the RUN fails if the device is unavailable.
     pub required: bool,
 }
 
 impl Device {
-    /// Reads the value of `--device`.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Parses the value of `--device`.
     pub fn parse(text: &str) -> Result<Device, Reason> {
         let mut device = Device { name: String::new(), required: false };
         for field in text.split(',') {

@@ -1,13 +1,13 @@
-//! The lines of a Dockerfile around an error, as BuildKit shows them.
+//! Formats the Dockerfile lines around an error, as BuildKit does.
 
 use super::Span;
 
-/// Lines shown before and after.
+/// Number of context lines before and after the span.
 const AROUND: usize = 2;
-/// The most lines of one excerpt.
+/// Maximum number of lines in an excerpt.
 const LINES: usize = 20;
 
-/// `NAME:LINE` and the lines around `span`, those in it marked.
+/// Formats `NAME:LINE` followed by the lines around `span`. Lines inside the span are marked with `>>>`.
 pub fn excerpt(name: &str, text: &str, span: Span) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let first = span.first.saturating_sub(AROUND).max(1);

@@ -1,24 +1,25 @@
-//! Quoting and variables: splitting an argument into words, and expanding `$name` with the operators of a shell.
+//! Quoting and variable expansion: splits an argument into words and expands `$name` with shell-style operators.
 
 use std::cell::Cell;
 
 use super::Reason;
 use super::glob::ShellPattern;
 
-/// How deep the words of operators may nest.
+/// Maximum nesting depth of `${…}` expressions.
 const DEPTH_LIMIT: usize = 8;
-/// Most bytes that variables may put into one instruction, and that those of a stage may hold: `ARG A=$A$A` doubles with each line.
+/// Maximum number of bytes that variables may expand to in one instruction, and may hold in one stage. Without a limit,
+/// `ARG A=$A$A` doubles the size on every line.
 const VALUES_LIMIT: usize = 1 << 20;
 
-/// Refuses so many bytes of variables.
+/// Fails if `bytes` exceeds the size limit for variables.
 pub(super) fn check_size(bytes: usize) -> Result<(), Reason> {
     if bytes > VALUES_LIMIT { Err(format!("variables come to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
 }
 
-/// Where a word ends that begins `text`: at the first blank outside quotes.
+/// Returns the end of the first word in `text`, which is the first whitespace outside quotes.
 ///
 /// # Errors
-/// If a quote isn't closed.
+/// Fails if a quote is not closed.
 pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
     let mut quote: Option<char> = None;
     let mut chars = text.char_indices();
@@ -37,10 +38,11 @@ pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
     }
 }
 
-/// Splits at blanks outside quotes. Quotes and escapes stay in the words; [`Expander::word`] removes them.
+/// Splits `text` at whitespace outside quotes. The words keep their quotes and escapes, which [`Expander::word`]
+/// removes.
 ///
 /// # Errors
-/// If a quote isn't closed.
+/// Fails if a quote is not closed.
 pub(super) fn split(text: &str, escape: char) -> Result<Vec<String>, Reason> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
@@ -52,7 +54,7 @@ pub(super) fn split(text: &str, escape: char) -> Result<Vec<String>, Reason> {
     Ok(words)
 }
 
-/// A word without its quotes and escapes; its variables stay.
+/// Removes quotes and escapes from a word without expanding variables.
 pub(super) fn unquoted(word: &str, escape: char) -> String {
     let (mut out, mut quote, mut chars) = (String::with_capacity(word.len()), None, word.chars());
     while let Some(c) = chars.next() {
@@ -70,11 +72,11 @@ pub(super) fn unquoted(word: &str, escape: char) -> String {
 pub struct Expander<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     escape: char,
-    /// Bytes that variables have given.
+    /// Total number of bytes that variables have expanded to so far.
     given: Cell<usize>,
 }
 
-/// Whether text between the braces of `${…}` names a variable that is set and, for `:` operators, not empty.
+/// The parts of a `${name<operator>word}` expression, with the variable's value.
 struct Braced<'a> {
     name: &'a str,
     value: Option<String>,
@@ -83,33 +85,33 @@ struct Braced<'a> {
 }
 
 impl<'a> Expander<'a> {
-    /// With these variables and this escape character.
+    /// Creates an expander with the given variable lookup and escape character.
     pub fn new(lookup: &'a dyn Fn(&str) -> Option<String>, escape: char) -> Expander<'a> {
         Expander { lookup, escape, given: Cell::new(0) }
     }
 
-    /// Of no variables at all.
+    /// Creates an expander in which no variables are set.
     pub(super) fn nothing(escape: char) -> Expander<'static> {
         Expander::new(&|_| None, escape)
     }
 
-    /// One word, quotes removed. A variable that isn't set is empty.
+    /// Expands one word and removes its quotes. Unset variables expand to the empty string.
     ///
     /// # Errors
-    /// A quote or brace that isn't closed, an operator that there is not, `${name:?message}` of one that isn't set.
+    /// Fails on an unclosed quote or brace, an unknown operator, or `${name:?message}` with an unset variable.
     pub fn word(&self, text: &str) -> Result<String, Reason> {
         self.expand(text, 0, true)
     }
 
-    /// The text of a here-document: quotes mean nothing in it.
+    /// Expands the text of a heredoc, in which quotes are literal.
     ///
     /// # Errors
-    /// As [`Expander::word`].
+    /// See [`Expander::word`].
     pub fn text(&self, text: &str) -> Result<String, Reason> {
         self.expand(text, 0, false)
     }
 
-    /// Each word by itself; those that come out empty are dropped.
+    /// Expands each word and drops the empty results.
     pub(super) fn all<'t>(&self, words: impl IntoIterator<Item = &'t String>) -> Result<Vec<String>, Reason> {
         let words: Result<Vec<String>, Reason> = words.into_iter().map(|word| self.word(word)).collect();
         Ok(words?.into_iter().filter(|word| !word.is_empty()).collect())
@@ -146,7 +148,8 @@ impl<'a> Expander<'a> {
         Ok(out)
     }
 
-    /// Handles what follows an escape: inside double quotes only `"`, `$` and the escape itself are escaped.
+    /// Handles the character after an escape. Inside double quotes, only `"`, `$` and the escape character can be
+    /// escaped.
     fn unescape<'t>(&self, rest: &'t str, double_quoted: bool, out: &mut String) -> &'t str {
         let Some(next) = rest.chars().next() else {
             out.push(self.escape);
@@ -159,7 +162,7 @@ impl<'a> Expander<'a> {
         &rest[next.len_utf8()..]
     }
 
-    /// The value of the variable whose name begins `text` (after the `$`), and what follows it.
+    /// Expands the variable at the start of `text`, which follows a `$`. Returns its value and the remaining text.
     fn variable<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
         let (value, rest) = self.value(text, depth)?;
         self.given.set(self.given.get().saturating_add(value.len()));
@@ -175,7 +178,7 @@ impl<'a> Expander<'a> {
         if end > 0 {
             return Ok(((self.lookup)(&text[..end]).unwrap_or_default(), &text[end..]));
         }
-        // A shell's own parameters have no value here.
+        // Special shell parameters such as `$1` and `$@` expand to nothing.
         match text.chars().next() {
             Some(c) if c.is_ascii_digit() || "@*#?-!".contains(c) => Ok((String::new(), &text[1..])),
             _ => Ok(("$".to_owned(), text)),
@@ -251,7 +254,7 @@ impl<'a> Expander<'a> {
         }
     }
 
-    /// A pattern: its variables expanded, its escapes kept.
+    /// Expands the variables in a pattern and preserves its escapes.
     fn pattern(&self, text: &str, depth: usize) -> Result<String, Reason> {
         if depth > DEPTH_LIMIT {
             return Err(format!("variables nest deeper than {DEPTH_LIMIT}"));
@@ -279,7 +282,7 @@ impl<'a> Expander<'a> {
         Ok(out)
     }
 
-    /// `pattern/replacement` at the first slash that isn't escaped.
+    /// Splits `pattern/replacement` at the first unescaped slash.
     fn halves<'t>(&self, text: &'t str) -> (&'t str, &'t str) {
         let mut chars = text.char_indices();
         while let Some((at, c)) = chars.next() {

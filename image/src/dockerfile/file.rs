@@ -1,47 +1,47 @@
-//! A whole Dockerfile: variables before the first FROM, and stages.
+//! Parses a complete Dockerfile into global arguments and stages.
 
 use super::instruction::{self, Instruction, Kind};
 use super::lines::{self, Directives};
 use super::{ParseError, Span};
 
-/// The most instructions of one file.
+/// Maximum number of instructions in a Dockerfile.
 const INSTRUCTION_LIMIT: usize = 10_000;
 
-/// A Dockerfile.
+/// A parsed Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
-    /// What the comments at its top say.
+    /// The parser directives at the top of the file.
     pub directives: Directives,
-    /// ARG before the first FROM.
+    /// The ARG instructions before the first FROM.
     pub arguments: Vec<Instruction>,
-    /// Its stages, at least one.
+    /// The build stages. There is at least one.
     pub stages: Vec<Stage>,
-    /// The last lines of instructions that have an empty one in them.
+    /// The last line number of each instruction that contains an empty continuation line.
     pub gaps: Vec<usize>,
 }
 
-/// One FROM and what follows it.
+/// A build stage: a FROM instruction and the instructions that follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stage {
-    /// Where its FROM is.
+    /// The lines of the FROM instruction.
     pub span: Span,
-    /// Its FROM, lines joined.
+    /// The text of the FROM instruction, with continuation lines joined.
     pub text: String,
-    /// What it begins with, variables not expanded.
+    /// The base image or stage, before variable expansion.
     pub base: String,
-    /// `--platform`, variables not expanded.
+    /// The `--platform` value, before variable expansion.
     pub platform: Option<String>,
-    /// `AS`, in lower case.
+    /// The stage name after `AS`, in lower case.
     pub name: Option<String>,
-    /// What follows.
+    /// The instructions after FROM.
     pub instructions: Vec<Instruction>,
 }
 
 impl Dockerfile {
-    /// Reads a Dockerfile.
+    /// Parses a Dockerfile.
     ///
     /// # Errors
-    /// The first instruction that is wrong, with its lines.
+    /// Returns the error and location of the first invalid instruction.
     pub fn parse(text: &str) -> Result<Dockerfile, ParseError> {
         let (directives, lines) = lines::split(text)?;
         if lines.len() > INSTRUCTION_LIMIT {
@@ -81,7 +81,7 @@ impl Dockerfile {
         Ok(())
     }
 
-    /// The stage that a name or number means; of several with one name the last.
+    /// Returns the index of the stage with the given name or number. If several stages share the name, the last wins.
     pub fn stage(&self, text: &str) -> Option<usize> {
         let wanted = text.to_ascii_lowercase();
         let named = self.stages.iter().rposition(|stage| stage.name.as_deref() == Some(&wanted));

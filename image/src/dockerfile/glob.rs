@@ -1,11 +1,11 @@
-//! Patterns: a shell's, for the operators of variables, and those of Go's `filepath.Match`, which name files.
+//! Glob matching: shell patterns for variable operators, and Go's `filepath.Match` patterns for file names.
 
 use super::Reason;
 
-/// The most steps of one match: beyond it text and pattern are refused together.
+/// Maximum number of steps for one match. Larger combinations of value and pattern are rejected.
 const WORK_LIMIT: usize = 5_000_000;
 
-/// `*`, `?` and characters; matched against parts of a variable's value.
+/// A pattern of `*`, `?` and literal characters that is matched against parts of a variable's value.
 pub(super) struct ShellPattern(Vec<Piece>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl ShellPattern {
         if work > WORK_LIMIT { Err("its value is too long for a pattern".to_owned()) } else { Ok(()) }
     }
 
-    /// How many of the first characters match, for each number that does; all in one pass.
+    /// Returns the lengths of all prefixes of `chars` that match the pattern, computed in one pass.
     fn ends(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
         let length = self.0.len();
         let mut at = vec![false; length + 1];
@@ -118,14 +118,14 @@ impl ShellPattern {
     }
 }
 
-/// Whether `name` is what Go's `filepath.Match` takes `pattern` for: `*` and `?` don't match `/`, `[a-z]` and `[^a]` are
-/// classes, a backslash escapes.
+/// Returns whether `name` matches `pattern` by the rules of Go's `filepath.Match`. `*` and `?` do not match `/`,
+/// `[a-z]` and `[^a]` are character classes, and a backslash escapes.
 ///
 /// # Errors
-/// If the pattern is malformed.
+/// Fails if the pattern is malformed.
 pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, Reason> {
     check(pattern)?;
-    // The last star, and where its match may grow to.
+    // Backtracking point: the pattern position after the last `*`, and the end of its match in `name`.
     let mut retry: Option<(usize, usize)> = None;
     let (mut p, mut n) = (0, 0);
     loop {
@@ -152,7 +152,8 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, Reason> {
     }
 }
 
-/// The position after the element at `p`, and how many bytes it matches at the beginning of `name`, if it does.
+/// Matches the pattern element at `p` against the start of `name`. Returns the next pattern position and the number of
+/// bytes matched.
 fn one(pattern: &[u8], p: usize, name: &[u8]) -> Option<(usize, usize)> {
     match pattern[p] {
         b'?' => character(name).filter(|(found, _)| *found != '/').map(|(_, length)| (p + 1, length)),
@@ -166,7 +167,8 @@ fn one(pattern: &[u8], p: usize, name: &[u8]) -> Option<(usize, usize)> {
     }
 }
 
-/// The character that text begins with, and its length. As in Go, a byte that is part of none is one by itself.
+/// Decodes the first character of `text` and returns it with its length. As in Go, an invalid UTF-8 byte counts as one
+/// character.
 fn character(text: &[u8]) -> Option<(char, usize)> {
     let length = match text.first()? {
         0xc0..=0xdf => 2,
@@ -179,7 +181,8 @@ fn character(text: &[u8]) -> Option<(char, usize)> {
     Some(found.map_or((char::REPLACEMENT_CHARACTER, 1), |found| (found, length)))
 }
 
-/// Whether the class that begins at `p` has `own`, and where it ends; `None` if it is malformed.
+/// Returns whether the character class at `p` contains `own`, and the position after the class. Returns `None` if the
+/// class is malformed.
 fn class(pattern: &[u8], p: usize, own: char) -> Option<(bool, usize)> {
     let mut at = p + 1;
     let negated = pattern.get(at) == Some(&b'^');
@@ -209,10 +212,7 @@ fn member(pattern: &[u8], at: usize) -> Option<(char, usize)> {
     character(pattern.get(at..)?).map(|(found, length)| (found, at + length))
 }
 
-/// Checks that a pattern of [`matches`] is well-formed.
-///
-/// # Errors
-/// What is wrong with it.
+/// Checks that a pattern for [`matches`] is well-formed.
 pub fn check(pattern: &[u8]) -> Result<(), Reason> {
     let malformed = || format!("{:?} is a malformed pattern", String::from_utf8_lossy(pattern));
     let mut at = 0;
@@ -227,7 +227,7 @@ pub fn check(pattern: &[u8]) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Whether a path has characters that [`matches`] gives a meaning.
+/// Returns whether `path` contains characters that are special to [`matches`].
 pub fn is_pattern(path: &[u8]) -> bool {
     path.iter().any(|byte| b"*?[\\".contains(byte))
 }

@@ -1,4 +1,4 @@
-//! Which stages a target needs, what each begins with, and in which order they can be made.
+//! The stage dependency graph: which stages a target needs, their bases, and their build order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,23 +7,24 @@ use super::{Dockerfile, Expander, Instruction, Kind, ParseError, Scope, Stage, p
 use crate::Reference;
 use crate::manifest::{Platform, RunConfig};
 
-/// What the caller says of the whole.
+/// The caller's options for a build.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The stage that is wanted; none: the last.
+    /// The target stage. Defaults to the last stage.
     pub target: Option<String>,
-    /// `--build-arg`.
+    /// The `--build-arg` values.
     pub args: BTreeMap<String, String>,
-    /// Names of `--build-context`.
+    /// The names given with `--build-context`.
     pub contexts: BTreeSet<String>,
-    /// What is built for.
+    /// The target platform.
     pub platform: Platform,
-    /// Where it is built.
+    /// The platform of the build host.
     pub host: Platform,
 }
 
 impl Options {
-    /// The context that takes the place of a stage or an image: one that is called as an image does so whichever of its names is used.
+    /// Returns the named context that overrides the stage or image `name`. Image names are normalized, so any spelling
+    /// of the reference matches.
     fn context(&self, name: &str) -> Option<String> {
         let lower = name.to_ascii_lowercase();
         if self.contexts.contains(&lower) {
@@ -35,61 +36,60 @@ impl Options {
     }
 }
 
-/// What a stage begins with.
+/// The base of a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Base {
-    /// Nothing.
+    /// An empty filesystem (`FROM scratch`).
     Scratch,
-    /// Another stage.
+    /// An earlier stage, by index.
     Stage(usize),
-    /// A context that the caller names.
+    /// A named context (`--build-context`).
     Context(String),
-    /// An image.
+    /// An image reference.
     Image(String),
 }
 
-/// What `--from` means.
+/// The source that a `--from` value refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceOf {
-    /// A stage.
+    /// A stage, by index.
     Stage(usize),
-    /// A context that the caller names.
+    /// A named context (`--build-context`).
     Context(String),
-    /// An image.
+    /// An image reference.
     Image(String),
 }
 
-/// A stage that is needed.
+/// A stage that the target needs, with its resolved dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// What it begins with.
     pub base: Base,
-    /// What it is built for.
+    /// The stage's target platform.
     pub platform: Platform,
-    /// The stages that must be made before.
+    /// The stages that must be built first.
     pub needs: BTreeSet<usize>,
-    /// The images that it begins with or copies from.
+    /// The images that the stage uses as its base or copies from.
     pub images: BTreeSet<String>,
 }
 
 /// The stages of a Dockerfile that a target needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Graph {
-    /// By stage; those that aren't needed are none.
+    /// The plan of each stage by index, or `None` if the stage is not needed.
     pub stages: Vec<Option<Planned>>,
-    /// The needed stages, each after what it needs, but for what only triggers need.
+    /// The needed stages in dependency order. Stages that only ONBUILD triggers need may follow their dependents.
     pub order: Vec<usize>,
-    /// The one that is wanted.
+    /// The index of the target stage.
     pub target: usize,
-    /// What was declared before the first FROM, and the platforms.
+    /// The ARGs declared before the first FROM, and the predefined platform arguments.
     pub global: Scope,
 }
 
 impl Graph {
-    /// Plans the stages.
+    /// Plans the stages that the target needs.
     ///
     /// # Errors
-    /// A target that isn't there, a base without a name, stages that need each other.
+    /// Fails if the target does not exist, a base name is empty, or stages have a circular dependency.
     pub fn plan(file: &Dockerfile, options: &Options) -> Result<Graph, ParseError> {
         let target = target(file, options)?;
         let global = global(file, options)?;
@@ -98,18 +98,18 @@ impl Graph {
         Ok(graph)
     }
 
-    /// Plans one more stage, and what it needs.
+    /// Adds a stage and its dependencies to the plan.
     ///
     /// # Errors
-    /// As [`Graph::plan`].
+    /// See [`Graph::plan`].
     pub fn need(&mut self, file: &Dockerfile, options: &Options, stage: usize) -> Result<(), ParseError> {
         self.visit(file, options, stage, &mut Vec::new())
     }
 
-    /// Plans what the triggers take from that a planned stage has from its base's ONBUILD.
+    /// Adds the dependencies of the ONBUILD triggers that a planned stage inherits from its base.
     ///
     /// # Errors
-    /// As [`Graph::plan`]; the stage if it needs itself that way.
+    /// See [`Graph::plan`]. Also fails if a trigger makes the stage depend on itself.
     pub fn trigger(
         &mut self,
         file: &Dockerfile,
@@ -129,7 +129,7 @@ impl Graph {
         Ok(())
     }
 
-    /// Whether a stage is the other one, or needs it, whatever is between.
+    /// Returns whether `stage` is `other` or depends on it transitively.
     fn reaches(&self, stage: usize, other: usize) -> bool {
         let (mut open, mut seen) = (vec![stage], BTreeSet::new());
         while let Some(at) = open.pop() {
@@ -186,7 +186,7 @@ impl Graph {
         Ok(planned)
     }
 
-    /// A stage's base; a context of the stage's own name takes the place of the whole stage.
+    /// Resolves the base of a stage. A named context with the stage's name replaces the entire stage.
     fn base(&self, file: &Dockerfile, options: &Options, at: usize) -> Result<Base, ParseError> {
         let stage = &file.stages[at];
         if let Some(name) = stage.name.as_ref().filter(|name| options.contexts.contains(*name)) {
@@ -225,17 +225,17 @@ impl Graph {
         expander.word(text).map_err(|message| ParseError::at(stage.span, message))
     }
 
-    /// What `--from` of an instruction of a planned stage means.
+    /// Resolves the `--from` value of an instruction in a planned stage.
     ///
     /// # Errors
-    /// A number that no stage has, a variable.
+    /// Fails if `from` contains a variable or is an out-of-range stage number.
     pub fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<SourceOf, String> {
         source(file, options, from)
     }
 }
 
 impl Planned {
-    /// Adds what instructions take from.
+    /// Adds the stages and images that `instructions` reference with `--from`.
     fn take(&mut self, file: &Dockerfile, options: &Options, instructions: &[Instruction]) -> Result<(), ParseError> {
         for instruction in instructions {
             for from in sources(&instruction.kind) {
@@ -267,7 +267,7 @@ fn target(file: &Dockerfile, options: &Options) -> Result<usize, ParseError> {
     })
 }
 
-/// What is declared before the first FROM, and the platforms.
+/// Returns the global scope: the platform arguments and the ARGs before the first FROM.
 pub(super) fn global(file: &Dockerfile, options: &Options) -> Result<Scope, ParseError> {
     let mut global = Scope::default();
     for (name, value) in platform_args(&options.platform, &options.host) {
@@ -284,7 +284,7 @@ pub(super) fn global(file: &Dockerfile, options: &Options) -> Result<Scope, Pars
     Ok(global)
 }
 
-/// The `--from` values of an instruction.
+/// Returns the `--from` values of an instruction.
 fn sources(kind: &Kind) -> Vec<String> {
     match kind {
         Kind::Copy(copy) => copy.from.iter().cloned().collect(),
@@ -293,7 +293,8 @@ fn sources(kind: &Kind) -> Vec<String> {
     }
 }
 
-/// What one field of a mount takes from. The others may have variables, which have no value yet.
+/// Returns the value of a mount's `from=` field. Other fields are not parsed, because their variables have no values
+/// yet.
 fn mounted(field: &str) -> Option<String> {
     let (_, from) = field.split_once('=').filter(|(key, _)| key.trim().eq_ignore_ascii_case("from"))?;
     if from.contains('$') { Some(from.to_owned()) } else { Expander::nothing('\\').word(from).ok() }

@@ -1,9 +1,9 @@
-//! `HEALTHCHECK [--interval=…] CMD …` and `HEALTHCHECK NONE`.
+//! Parses `HEALTHCHECK [--interval=…] CMD …` and `HEALTHCHECK NONE`.
 
 use super::instruction::json_form;
 use super::{Healthcheck, Reason, lines};
 
-/// The shortest duration Docker takes: one millisecond.
+/// The minimum duration that Docker accepts: one millisecond.
 const SHORTEST_NS: i64 = 1_000_000;
 
 pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
@@ -50,7 +50,7 @@ fn apply_flag(check: &mut Healthcheck, name: &str, value: &str) -> Result<(), Re
     Ok(())
 }
 
-/// A Go duration such as `1m30s` or `1.5h`, in nanoseconds; 0 means the default.
+/// Parses a Go duration such as `1m30s` or `1.5h` into nanoseconds. Zero selects the default.
 fn duration(text: &str) -> Result<i64, Reason> {
     let invalid = || format!("{text:?} is not a duration such as 30s or 1m30s");
     if text == "0" {
@@ -78,7 +78,7 @@ fn duration(text: &str) -> Result<i64, Reason> {
         total += amount * nanoseconds;
         rest = &rest[unit..];
     }
-    // 2^62 ns is 146 years; beyond it f64 to i64 would only saturate.
+    // 2^62 ns is 146 years. For much larger values, the cast from f64 to i64 would saturate.
     if total > 4e18 {
         return Err(format!("{text:?} is too long"));
     }

@@ -1,14 +1,14 @@
-//! `.dockerignore`: which files of a context are not sent. The rules are those of Docker's `patternmatcher`.
+//! Implements `.dockerignore`, which excludes files from the build context. The rules follow Docker's `patternmatcher`.
 
 use super::Reason;
 use super::glob;
 
-/// The largest file, in bytes.
+/// Maximum size of a `.dockerignore` file, in bytes.
 pub const SIZE_LIMIT: u64 = 1 << 20;
-/// The most patterns that one stands for.
+/// Maximum number of patterns that one pattern may expand to.
 const SPREAD_LIMIT: usize = 64;
 
-/// The rules of one file, in order: the last that matches a path decides.
+/// The rules of a `.dockerignore` file, in order. The last rule that matches a path wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ignore {
     rules: Vec<Rule>,
@@ -16,24 +16,24 @@ pub struct Ignore {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rule {
-    /// `!`: what matches is sent after all.
+    /// Whether the rule starts with `!`, which re-includes matching paths.
     excepts: bool,
     parts: Vec<Part>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
-    /// `**`: any number of directories, none included.
+    /// `**`, which matches zero or more directories.
     Deep,
-    /// A pattern of one name.
+    /// A glob pattern for one path component.
     Name(Vec<u8>),
 }
 
 impl Ignore {
-    /// Reads the file's text.
+    /// Parses the text of a `.dockerignore` file.
     ///
     /// # Errors
-    /// A pattern that is malformed, with its line.
+    /// Fails on a malformed pattern, and reports its line number.
     pub fn parse(text: &str) -> Result<Ignore, Reason> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut rules = Vec::new();
@@ -47,22 +47,22 @@ impl Ignore {
         Ok(Ignore { rules })
     }
 
-    /// The rules of `--exclude`: each excludes, or with `!` brings back.
+    /// Creates rules from `--exclude` patterns. A pattern that starts with `!` re-includes paths.
     ///
     /// # Errors
-    /// A pattern that is malformed.
+    /// Fails on a malformed pattern.
     pub fn of<'a>(patterns: impl IntoIterator<Item = &'a String>) -> Result<Ignore, Reason> {
         let rules: Result<Vec<Vec<Rule>>, Reason> = patterns.into_iter().map(|text| Rule::parse(text)).collect();
         Ok(Ignore { rules: rules?.into_iter().flatten().collect() })
     }
 
-    /// Whether no rule ignores anything.
+    /// Returns whether there are no rules.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// Whether `path`, relative to the context and without slashes around it, is ignored; so is what is in a directory that
-    /// is, unless a later rule excepts it.
+    /// Returns whether `path` is ignored. The path is relative to the context and has no leading or trailing slash. The
+    /// contents of an ignored directory are ignored too, unless a later rule re-includes them.
     pub fn ignores(&self, path: &[u8]) -> bool {
         let names: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|name| !name.is_empty()).collect();
         self.decide(&names)
@@ -78,7 +78,8 @@ impl Ignore {
         ignored
     }
 
-    /// Whether nothing below the ignored directory `path` can be excepted, so that it needs no look.
+    /// Returns whether the directory `path` is ignored and no rule can re-include anything below it, so that a walk can
+    /// skip it.
     pub fn prunes(&self, path: &[u8]) -> bool {
         let names: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|name| !name.is_empty()).collect();
         self.ignores(path) && !self.rules.iter().filter(|rule| rule.excepts).any(|rule| rule.reaches_below(&names))
@@ -86,7 +87,7 @@ impl Ignore {
 }
 
 impl Rule {
-    /// What one line says, if anything.
+    /// Parses one line into zero or more rules.
     fn parse(line: &str) -> Result<Vec<Rule>, Reason> {
         let (excepts, pattern) = match line.strip_prefix('!') {
             Some(rest) => (true, rest.trim()),
@@ -102,13 +103,13 @@ impl Rule {
         for name in pattern.split('/') {
             match name {
                 "" | "." => {}
-                // It names nothing of the context.
+                // The pattern points outside the context.
                 ".." if names.is_empty() && !pattern.starts_with('/') => return Ok(Vec::new()),
                 ".." => drop(names.pop()),
                 name => names.push(name),
             }
         }
-        // `.` and `/` name the context itself, which is always there.
+        // `.` and `/` refer to the context root, which cannot be ignored.
         if names.is_empty() {
             return Ok(Vec::new());
         }
@@ -119,7 +120,7 @@ impl Rule {
         parts_match(&self.parts, names)
     }
 
-    /// Whether something below the directory of these names might match.
+    /// Returns whether the rule could match a path below the directory with the components `names`.
     fn reaches_below(&self, names: &[&[u8]]) -> bool {
         let mut parts = self.parts.as_slice();
         for name in names {
@@ -146,8 +147,10 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
     Ok(parts)
 }
 
-/// The patterns that one stands for, in which `**` is always a whole name. As in Docker, `a**b` is `ab`, and `b` wherever it is
-/// below `a*`; `**b` is all that ends with `b`, but if `b` has a pattern in it only what is called so.
+/// Expands a pattern into equivalent patterns in which `**` is always a whole path component.
+///
+/// As in Docker, `a**b` matches `ab`, and `b` at any depth below `a*`. A leading `**b` matches every name that ends
+/// with `b`; if `b` contains wildcards, it must match the whole name.
 fn spread(pattern: &str) -> Result<Vec<String>, Reason> {
     let (mut found, mut rest) = (vec![String::new()], pattern);
     while let Some(at) = stars(rest) {
@@ -177,7 +180,7 @@ fn spread(pattern: &str) -> Result<Vec<String>, Reason> {
     Ok(found)
 }
 
-/// Where the first `**` is that is not escaped, nor in a class.
+/// Returns the position of the first `**` that is neither escaped nor inside a character class.
 fn stars(text: &str) -> Option<usize> {
     let (bytes, mut at, mut in_class) = (text.as_bytes(), 0, false);
     while at + 1 < bytes.len() {
@@ -194,12 +197,12 @@ fn stars(text: &str) -> Option<usize> {
 }
 
 fn parts_match(parts: &[Part], names: &[&[u8]]) -> bool {
-    // Positions in the pattern that the names so far may have led to.
+    // The pattern positions that are reachable after the components matched so far.
     let mut at = vec![false; parts.len() + 1];
     at[0] = true;
     let skip = |at: &mut Vec<bool>| {
         for index in 0..parts.len() {
-            // A `**` at the end needs a name, as in Docker: `a/**` is what is in `a`.
+            // As in Docker, a trailing `**` must match at least one component: `a/**` matches only the contents of `a`.
             if at[index] && parts[index] == Part::Deep && index + 1 < parts.len() {
                 at[index + 1] = true;
             }

@@ -1,4 +1,4 @@
-//! One instruction: its flags and arguments, variables not yet expanded.
+//! Parses the flags and arguments of one instruction, without expanding variables.
 
 use super::device::Device;
 use super::healthcheck;
@@ -11,15 +11,13 @@ use crate::manifest::Healthcheck;
 /// An instruction of a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instruction {
-    /// Where it is.
     pub span: Span,
-    /// Its text, lines joined.
+    /// The instruction's text, with continuation lines joined.
     pub text: String,
-    /// What it says.
     pub kind: Kind,
 }
 
-/// What an instruction says.
+/// The type and parsed arguments of an instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     From { image: String, platform: Option<String>, name: Option<String> },
@@ -41,69 +39,65 @@ pub enum Kind {
     Maintainer(String),
 }
 
-/// One variable of ARG.
+/// A variable declared by ARG.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arg {
-    /// Its name.
     pub name: String,
-    /// What it is if the caller says nothing.
+    /// The value to use if the caller passes no build argument.
     pub default: Option<String>,
 }
 
-/// How a program is named.
+/// A command in exec form or shell form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// By its arguments, as a JSON array.
+    /// Exec form: the arguments as a JSON array.
     Exec(Vec<String>),
-    /// By a line for the shell.
+    /// Shell form: a command line for the shell.
     Shell(String),
 }
 
-/// RUN.
+/// The arguments of a RUN instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// The program.
     pub command: Command,
-    /// `--mount`, as written.
+    /// The unparsed `--mount` values.
     pub mounts: Vec<String>,
-    /// `--network`.
+    /// The `--network` mode.
     pub network: Option<String>,
-    /// `--security`.
+    /// The `--security` mode.
     pub security: Option<String>,
-    /// `--device`.
+    /// The `--device` values.
     pub devices: Vec<Device>,
-    /// Texts below it.
+    /// The heredocs that follow the instruction.
     pub heredocs: Vec<Heredoc>,
 }
 
-/// COPY and ADD.
+/// The arguments of a COPY or ADD instruction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copy {
-    /// ADD: archives are unpacked, URLs fetched.
+    /// Whether this is ADD, which extracts archives and downloads URLs.
     pub is_add: bool,
-    /// `--from`.
+    /// The `--from` value.
     pub from: Option<String>,
-    /// `--chown`.
+    /// The `--chown` value.
     pub chown: Option<String>,
-    /// `--chmod`.
+    /// The `--chmod` value.
     pub chmod: Option<String>,
-    /// `--link`.
+    /// Whether `--link` is set.
     pub link: bool,
-    /// `--parents`.
+    /// Whether `--parents` is set.
     pub parents: bool,
-    /// `--exclude`.
+    /// The `--exclude` patterns.
     pub exclude: Vec<String>,
-    /// `--checksum`.
+    /// The `--checksum` value.
     pub checksum: Option<String>,
-    /// `--keep-git-dir`.
+    /// Whether `--keep-git-dir` is set.
     pub keep_git_dir: bool,
-    /// `--unpack`; none: archives of the context are, those from URLs aren't.
+    /// The `--unpack` value. By default, archives from the context are extracted and archives from URLs are not.
     pub unpack: Option<bool>,
-    /// What is copied.
     pub sources: Vec<String>,
-    /// Where to.
     pub destination: String,
-    /// Files whose text is below it.
+    /// Inline source files given as heredocs.
     pub heredocs: Vec<Heredoc>,
 }
 
@@ -128,10 +122,7 @@ const NAMES: [&str; 18] = [
     "WORKDIR",
 ];
 
-/// An instruction that an image's ONBUILD has kept.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses an ONBUILD trigger that is stored in an image config.
 pub fn parse_trigger(text: &str, span: Span) -> Result<Instruction, Reason> {
     let mut parts = text.split_inclusive('\n');
     let first = parts.next().unwrap_or_default().trim_end().to_owned();
@@ -145,7 +136,7 @@ pub fn parse_trigger(text: &str, span: Span) -> Result<Instruction, Reason> {
     Ok(Instruction { span, kind: parse(&first, heredocs, '\\')?, text: first })
 }
 
-/// Reads one instruction.
+/// Parses one instruction.
 pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<Kind, Reason> {
     let (name, rest) = lines::command(text);
     let name = name.to_ascii_uppercase();
@@ -158,7 +149,7 @@ pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<
     if name == "HEALTHCHECK" {
         return Ok(Kind::Healthcheck(healthcheck::parse(rest, escape)?));
     }
-    // What a trigger says is looked at when it is pulled.
+    // An ONBUILD trigger is stored as text, and is evaluated only when a later build runs it.
     if name == "ONBUILD" {
         return trigger(rest, &heredocs, escape).map(Kind::Onbuild);
     }
@@ -204,7 +195,7 @@ fn with_flags(
     })
 }
 
-/// The flags of an instruction that nobody has asked for yet.
+/// The flags of an instruction that the parser has not consumed yet.
 struct Flags<'a> {
     name: &'a str,
     flags: Vec<lines::Flag>,
@@ -356,17 +347,17 @@ fn is_opening(word: &str, heredocs: &[Heredoc], escape: char) -> bool {
     !heredocs.is_empty() && !lines::openings(word, escape).is_empty()
 }
 
-/// JSON form as it is; as in Docker, anything else is no error but shell form.
+/// Parses a command. As in Docker, text that is not a JSON array of strings is treated as shell form.
 fn command(text: &str) -> Command {
     json_form(text).map_or_else(|| Command::Shell(text.to_owned()), Command::Exec)
 }
 
-/// A JSON array of strings.
+/// Parses `text` as a JSON array of strings.
 pub(super) fn json_form(text: &str) -> Option<Vec<String>> {
     if text.starts_with('[') { serde_json::from_str(text).ok() } else { None }
 }
 
-/// `K=V …`, or the legacy form `K the whole rest`.
+/// Parses `KEY=VALUE …`, or the legacy form `KEY rest of the line`.
 fn pairs(name: &str, text: &str, escape: char) -> Result<Vec<(String, String)>, Reason> {
     let words = super::expand::split(text, escape)?;
     if is_legacy(&words) {
@@ -385,12 +376,12 @@ fn pairs(name: &str, text: &str, escape: char) -> Result<Vec<(String, String)>, 
     words.iter().map(pair).collect()
 }
 
-/// Whether the words of ENV or LABEL are a name and then its value, without `=`.
+/// Returns whether the arguments of ENV or LABEL use the legacy `KEY VALUE` form without `=`.
 pub(super) fn is_legacy(words: &[String]) -> bool {
     !words.first().is_some_and(|word| word.contains('='))
 }
 
-/// What ONBUILD keeps: the instruction with its here-documents.
+/// Validates an ONBUILD trigger and returns the text to store, including its heredocs.
 fn trigger(text: &str, heredocs: &[Heredoc], escape: char) -> Result<String, Reason> {
     let name = lines::command(text).0.to_ascii_uppercase();
     match name.as_str() {

@@ -1,52 +1,52 @@
-//! From a Dockerfile's text to instructions' lines: directives, comments, continuations, here-documents.
+//! Splits a Dockerfile into logical lines. Handles parser directives, comments, line continuations and heredocs.
 
 use super::check::Checks;
 use super::expand::Expander;
 use super::{ParseError, Reason, Span};
 
-/// The largest Dockerfile, in bytes.
+/// Maximum size of a Dockerfile, in bytes.
 pub const SIZE_LIMIT: usize = 1 << 20;
 
-/// What the comments at the very top say.
+/// The parser directives at the top of a Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directives {
-    /// The character that escapes, and continues lines: `\` or a backtick.
+    /// The escape and line continuation character: `\` or a backtick.
     pub escape: char,
-    /// `# syntax=`: the frontend that is asked for, which here is always Orca's own.
+    /// The frontend requested with `# syntax=`. Orca always uses its built-in frontend.
     pub syntax: Option<String>,
-    /// `# check=`: which rules to skip, and whether what the others find is an error.
+    /// The `# check=` directive: which rules to skip, and whether findings are errors.
     pub check: Option<Checks>,
 }
 
-/// A text that an instruction carries below itself.
+/// A here-document that follows an instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heredoc {
-    /// The word that ends it; for COPY and ADD the name of the file that it becomes.
+    /// The delimiter. For COPY and ADD, it is also the name of the created file.
     pub name: String,
-    /// The word as written, after `<<`.
+    /// The delimiter as written after `<<`, including quotes.
     pub raw: String,
-    /// Whether variables in it are expanded (its word is not quoted).
+    /// Whether variables in the content are expanded. This is the case if the delimiter is unquoted.
     pub expand: bool,
-    /// Whether tabs at the beginning of its lines are dropped (`<<-`).
+    /// Whether leading tabs are stripped from each line (`<<-`).
     pub chomp: bool,
-    /// Its lines, each with its newline.
+    /// The content, with a newline after every line.
     pub content: String,
 }
 
-/// One instruction, its lines joined.
+/// One instruction, with continuation lines joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) span: Span,
     pub(super) text: String,
     pub(super) heredocs: Vec<Heredoc>,
-    /// Its last line, if one before it is empty.
+    /// The instruction's last line number, if it contains an empty continuation line.
     pub(super) gap: Option<usize>,
 }
 
-/// Splits a Dockerfile into its instructions.
+/// Splits a Dockerfile into its directives and instructions.
 ///
 /// # Errors
-/// A directive that is wrong or comes twice, a here-document without end.
+/// Fails on an invalid or duplicate directive, or an unterminated heredoc.
 pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
     if text.len() > SIZE_LIMIT {
         let message = format!("the Dockerfile has {} bytes, more than {SIZE_LIMIT}", text.len());
@@ -81,8 +81,8 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
     Ok((directives, lines))
 }
 
-/// The instruction that begins at line `at`, and where the next one may begin. Comments and empty lines in it are
-/// skipped; whether there was an empty one.
+/// Joins the continuation lines of the instruction at line `at`, skipping comments and empty lines. Returns the text,
+/// the index of the next line, and whether an empty line was skipped.
 fn join(raw: &[&str], mut at: usize, escape: char) -> (String, usize, bool) {
     let mut joined = String::new();
     let (mut is_first, mut has_gap) = (true, false);
@@ -107,7 +107,7 @@ fn join(raw: &[&str], mut at: usize, escape: char) -> (String, usize, bool) {
     (joined.trim_end().to_owned(), at, has_gap)
 }
 
-/// The line without the escape at its end, if it has one that is not escaped itself.
+/// Returns `line` without its trailing escape character, or `None` if it has no unescaped one.
 fn continued(line: &str, escape: char) -> Option<&str> {
     let before = line.trim_end_matches([' ', '\t']).strip_suffix(escape)?;
     (!before.ends_with(escape)).then_some(before)
@@ -137,7 +137,7 @@ fn directives(raw: &[&str]) -> Result<Directives, ParseError> {
                 let checks = Checks::parse(value).map_err(|reason| ParseError::at(span, reason))?;
                 found.check = Some(checks);
             }
-            // Another word with an equals sign is a comment, and ends the directives.
+            // An unknown directive is an ordinary comment, and ends the directives.
             _ => break,
         }
     }
@@ -160,14 +160,15 @@ fn carries_heredocs(text: &str) -> bool {
     matches!(name.as_deref(), Some("ADD" | "COPY" | "RUN"))
 }
 
-/// The here-documents that a line opens.
+/// Returns the heredocs that a line opens, without their content.
 pub(super) fn openings(text: &str, escape: char) -> Vec<Heredoc> {
-    // Quotes that don't close are the shell's to complain about.
+    // Unclosed quotes are left for the shell to report.
     let Ok(words) = super::expand::split(text, escape) else { return Vec::new() };
     joined(words).iter().filter_map(|word| opening(word, escape)).collect()
 }
 
-/// Makes one word of `<< NAME`, which opens a here-document as `<<NAME` does; but not of a shift, as in `$((1 << 2))`.
+/// Merges `<< NAME` into one word, because it opens a heredoc just like `<<NAME`. An arithmetic shift, as in `$((1 <<
+/// 2))`, is left alone.
 pub(super) fn joined(words: Vec<String>) -> Vec<String> {
     let is_bare = |word: &str| matches!(word.trim_start_matches(|c: char| c.is_ascii_digit()), "<<" | "<<-");
     let (mut all, mut is_arithmetic) = (Vec::<String>::new(), false);
@@ -211,16 +212,17 @@ fn fill(mut heredoc: Heredoc, raw: &[&str], mut at: usize, start: usize) -> Resu
     Err(ParseError::at(Span { first: start + 1, last: at }, message))
 }
 
-/// The first word and the rest.
+/// Splits an instruction into its keyword and its arguments.
 pub(super) fn command(text: &str) -> (&str, &str) {
     let (name, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (name, rest.trim())
 }
 
-/// The name of a flag and its value.
+/// The name and optional value of a flag.
 pub(super) type Flag = (String, Option<String>);
 
-/// The `--name[=value]` words at the beginning of an instruction's arguments, values without their quotes, and what follows them.
+/// Parses the leading `--name[=value]` flags of an instruction's arguments, and unquotes their values. Returns the
+/// flags and the remaining text.
 pub(super) fn flags(text: &str, escape: char) -> Result<(Vec<Flag>, &str), Reason> {
     let mut flags = Vec::new();
     let mut rest = text.trim_start();

@@ -1,12 +1,17 @@
-//! Dockerfiles, and the instructions of `--change`. Pure.
+//! Parses Dockerfiles and the instructions of `--change`. Pure.
 //!
-//! Syntax and meaning are those of the Dockerfile reference (<https://docs.docker.com/reference/dockerfile/>), where that is
-//! silent BuildKit's.
+//! Syntax and semantics follow the Dockerfile reference (<https://docs.docker.com/reference/dockerfile/>), and BuildKit
+//! where the reference is silent.
 //!
-//! [`lines`] text into instructions' lines · [`instruction`] one line into an [`Instruction`] · [`file`] the whole into stages ·
-//! [`expand`] and [`glob`] variables and patterns · [`apply`] what instructions make of an image's config · [`graph`] which
-//! stages a target needs, in which order · [`scope`] variables of a stage · [`check`] what is unwise · [`ignore`]
-//! `.dockerignore`
+//! - [`lines`]: splits text into logical lines
+//! - [`instruction`]: parses one line into an [`Instruction`]
+//! - [`file`]: groups instructions into stages
+//! - [`expand`] and [`glob`]: variables and patterns
+//! - [`apply`]: applies instructions to an image config
+//! - [`graph`]: finds and orders the stages that a target needs
+//! - [`scope`]: the variables of a stage
+//! - [`check`]: build checks (lint rules)
+//! - [`ignore`]: `.dockerignore`
 
 mod apply;
 mod check;
@@ -43,37 +48,34 @@ pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
 use crate::error::{Error, Result};
 use crate::manifest::{Healthcheck, RunConfig};
 
-/// The instructions that `--change` takes.
+/// The instructions that `--change` accepts.
 const CHANGES: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR";
-/// The longest instruction of `--change`, in bytes.
+/// Maximum length of a `--change` instruction, in bytes.
 const LENGTH_LIMIT: usize = 64 << 10;
 
-/// Why an instruction can't be taken, without its text, which the caller adds.
+/// The error message for an invalid instruction. The caller adds the instruction's text.
 pub type Reason = String;
 
-/// Lines of a Dockerfile, from 1, the last one included.
+/// An inclusive range of Dockerfile lines, numbered from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span {
-    /// The first.
     pub first: usize,
-    /// The last.
     pub last: usize,
 }
 
 impl Span {
-    /// One line.
+    /// Returns the span of a single line.
     pub fn line(line: usize) -> Span {
         Span { first: line, last: line }
     }
 }
 
-/// What is wrong with a Dockerfile, and where.
+/// An error in a Dockerfile, with its location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("dockerfile parse error on line {}: {message}", span.first)]
 pub struct ParseError {
-    /// The lines of the instruction.
+    /// The lines of the invalid instruction.
     pub span: Span,
-    /// What is wrong with it.
     pub message: String,
 }
 
@@ -86,7 +88,7 @@ impl ParseError {
 /// Applies one instruction, such as `ENV A=1`, to `config`.
 ///
 /// # Errors
-/// [`Error::InvalidChange`] quoting the instruction, with what is wrong with it.
+/// Returns [`Error::InvalidChange`] with the instruction and the reason.
 pub fn apply_change(config: &mut RunConfig, text: &str) -> Result<()> {
     let instruction = text.trim();
     change(config, instruction).map_err(|reason| Error::InvalidChange { text: instruction.to_owned(), reason })

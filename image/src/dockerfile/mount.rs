@@ -1,23 +1,23 @@
-//! `RUN --mount=type=…`.
+//! Parses `RUN --mount=type=…`.
 
 use super::suggest::hint;
 use super::{Expander, Reason};
 
-/// What is mounted for the time of one RUN.
+/// A mount that exists for the duration of one RUN instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// What.
     pub kind: MountKind,
-    /// Where; relative to the working directory. If none is given, files are there itself, and secrets and sockets have a place of their own.
+    /// The mount point, relative to the working directory. Bind mounts default to the working directory; secrets and
+    /// SSH sockets have their own default paths.
     pub target: Option<String>,
 }
 
-/// What a mount shows.
+/// The type and options of a RUN mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MountKind {
-    /// A directory or file of the context, a stage or an image; what is written to it is lost.
+    /// A directory or file from the context, a stage or an image. Writes are discarded.
     Bind { from: Option<String>, source: String, writable: bool },
-    /// A directory that lasts from build to build.
+    /// A directory that persists between builds.
     Cache {
         id: Option<String>,
         read_only: bool,
@@ -28,23 +28,23 @@ pub enum MountKind {
         uid: u32,
         gid: u32,
     },
-    /// A file system in memory.
+    /// An in-memory filesystem.
     Tmpfs { size: Option<u64> },
-    /// A file, or a variable, with a secret of the caller's.
+    /// A secret from the client, exposed as a file or an environment variable.
     Secret { id: String, env: Option<String>, required: bool, mode: u32, uid: u32, gid: u32 },
-    /// The caller's SSH agent.
+    /// The client's SSH agent socket.
     Ssh { id: String, required: bool, mode: u32, uid: u32, gid: u32 },
 }
 
-/// Whether several RUNs may use a cache at once.
+/// The concurrency mode of a cache mount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sharing {
-    /// They may.
+    /// Several RUN instructions may use the cache concurrently.
     #[default]
     Shared,
-    /// Each waits for the one before.
+    /// Each RUN waits until the previous one releases the cache.
     Locked,
-    /// Each has its own.
+    /// Each concurrent RUN gets a separate cache.
     Private,
 }
 
@@ -69,7 +69,7 @@ const KEYS: [&str; 18] = [
     "size",
 ];
 
-/// The keys of one mount as they were given.
+/// The options of one `--mount` flag, before validation.
 #[derive(Default)]
 struct Given {
     kind: String,
@@ -88,10 +88,10 @@ struct Given {
 }
 
 impl Mount {
-    /// Reads the value of `--mount`, its variables expanded by `expander`.
+    /// Parses the value of `--mount`, expanding variables with `expander`.
     ///
     /// # Errors
-    /// What is wrong with it, by the key.
+    /// Returns a message that names the invalid key.
     pub fn parse(text: &str, expander: &Expander<'_>) -> Result<Mount, Reason> {
         let mut given = Given { kind: "bind".to_owned(), ..Given::default() };
         for field in text.split(',') {
@@ -103,7 +103,7 @@ impl Mount {
     }
 }
 
-/// Whether a shell takes it for a variable's name.
+/// Returns whether `name` is a valid shell variable name.
 fn is_variable(name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     name.bytes().all(is_word) && name.bytes().next().is_some_and(|first| !first.is_ascii_digit())
@@ -162,10 +162,10 @@ impl Given {
         Ok(())
     }
 
-    /// A key that was given and that mounts of this kind do not have.
+    /// Returns a key that was specified but that this mount type does not support.
     fn stray(&self) -> Option<&'static str> {
         let of_owners: &[&str] = &["cache", "secret", "ssh"];
-        // Of a cache by itself all is mounted.
+        // Without `from`, a cache is always mounted from its root, so `source` cannot select a subpath.
         let has_part =
             self.from.is_none() && self.source.as_ref().is_some_and(|part| !matches!(part.as_str(), "/" | "."));
         let given: [(&'static str, bool, &[&str]); 9] = [
@@ -233,7 +233,7 @@ impl Given {
     }
 }
 
-/// Bytes, with the units of Docker's sizes.
+/// Parses a size in bytes, with Docker's unit suffixes.
 fn size(text: &str) -> Result<u64, Reason> {
     let invalid = || format!("invalid size {text:?} in --mount: a number of bytes such as 64m");
     let lower = text.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! The variables of a stage: what ARG declares beside what ENV sets, of which as in BuildKit the later one counts.
+//! The variables of a stage, from ARG and ENV. As in BuildKit, the later instruction wins if both set the same name.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use super::expand::check_size;
 use super::{Arg, Expander, Reason};
 use crate::manifest::{Platform, RunConfig};
 
-/// Variables that need no ARG, and are no part of what a step is known by.
+/// Proxy variables. They need no ARG and are not part of a step's cache key.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
-/// Has mounts of caches be others than those of builds with another value.
+/// The build argument that namespaces cache mounts. Builds with different values do not share them.
 pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
-/// What containers of RUN are called.
+/// The build argument that sets the hostname of RUN containers.
 pub const HOSTNAME: &str = "BUILDKIT_SANDBOX_HOSTNAME";
-/// All that needs no ARG; the last two ask for what is so anyway.
+/// Build arguments that need no ARG. The last two have no effect: they request behavior that is always on.
 const KNOWN: [&str; 7] = [
     "SOURCE_DATE_EPOCH",
     "BUILDKIT_CONTEXT_KEEP_GIT_DIR",
@@ -24,29 +24,30 @@ const KNOWN: [&str; 7] = [
     "BUILDKIT_SYNTAX",
 ];
 
-/// What ARG has declared so far.
+/// The build arguments that ARG instructions have declared so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     args: Vec<(String, Option<String>)>,
 }
 
 impl Scope {
-    /// The value of a variable: an argument goes before what the environment has had when it was declared.
+    /// Returns the value of a variable. An ARG takes precedence over an environment variable that was set before it.
     pub fn value(&self, config: &RunConfig, name: &str) -> Option<String> {
         let own = self.args.iter().find(|(known, _)| known == name).and_then(|(_, value)| value.clone());
         own.or_else(|| config.env_value(name).map(str::to_owned))
     }
 
-    /// Has arguments give way to variables of their names that ENV has set since, or with which another stage begins.
+    /// Clears the value of each argument for which `is_set` is true, so that the environment variable with that name
+    /// wins. Call this after ENV, and when a stage inherits an environment.
     pub fn give_way(&mut self, is_set: impl Fn(&str) -> bool) {
         self.args.iter_mut().filter(|(name, _)| is_set(name)).for_each(|(_, value)| *value = None);
     }
 
-    /// Declares what one ARG instruction does, one after the other: the caller's value goes before the default, and that
-    /// before what was declared before the first FROM.
+    /// Declares the variables of one ARG instruction, in order. The caller's build argument takes precedence over the
+    /// default, and the default over the global ARG.
     ///
     /// # Errors
-    /// What is wrong with a default.
+    /// Fails if a default cannot be expanded.
     pub fn declare(
         &mut self,
         args: &[Arg],
@@ -74,7 +75,7 @@ impl Scope {
         Ok(())
     }
 
-    /// Gives a variable a value.
+    /// Sets the value of an argument, declaring it if necessary.
     pub fn set(&mut self, name: &str, value: Option<String>) {
         match self.args.iter_mut().find(|(known, _)| known == name) {
             Some((_, own)) => *own = value,
@@ -82,28 +83,28 @@ impl Scope {
         }
     }
 
-    /// The arguments that have a value, as a RUN sees them.
+    /// Returns the arguments that have a value, which RUN receives as environment variables.
     pub fn values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.args.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?)))
     }
 
-    /// The names that were declared, with a value or without.
+    /// Returns the names of all declared arguments, with or without a value.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.args.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Whether a variable reaches RUN without ARG.
+    /// Returns whether `name` is a proxy variable, which RUN receives without an ARG.
     pub fn is_proxy(name: &str) -> bool {
         PROXIES.contains(&name.to_ascii_lowercase().as_str())
     }
 
-    /// Whether a variable means something to whoever builds, without ARG.
+    /// Returns whether the builder recognizes the build argument `name` without an ARG.
     pub fn is_known(name: &str) -> bool {
         Scope::is_proxy(name) || KNOWN.contains(&name)
     }
 }
 
-/// The variables that say what is built for what.
+/// Returns the predefined `TARGET*` and `BUILD*` platform arguments.
 pub fn platform_args(target: &Platform, build: &Platform) -> Vec<(String, String)> {
     let mut args = Vec::new();
     for (prefix, platform) in [("TARGET", target), ("BUILD", build)] {

@@ -1,6 +1,6 @@
-//! The word that was probably meant.
+//! Produces "did you mean" suggestions for misspelled words.
 
-/// Which of `known` differs from `word` by at most two letters, the nearest first.
+/// Returns the entry of `known` that is closest to `word`, if the edit distance is at most two.
 pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     let word = word.to_ascii_lowercase();
     if word.len() > 32 {
@@ -12,7 +12,7 @@ pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     (distance <= 2 && distance < best.len()).then_some(best)
 }
 
-/// `word` with its neighbour, as an error ends.
+/// Returns a "did you mean" suffix for an error message, or an empty string if nothing in `known` is close to `word`.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
     nearest(word, known).map(|best| format!(" (did you mean {best}?)")).unwrap_or_default()
 }

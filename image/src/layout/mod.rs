@@ -1,4 +1,4 @@
-//! OCI image layouts: directories that have images as registries have them, with all of their platforms; and archives of such.
+//! OCI image layouts: directories, or archives of them, that store images with all their platforms as a registry does.
 
 #[cfg(test)]
 mod tests;
@@ -23,25 +23,25 @@ use crate::store::load::oci::{FULL_NAME, REF_NAME, check_marker, index};
 use crate::store::load::{Files, docker};
 use crate::store::save::{docker_entry, marker, write_layout};
 
-/// What the place of a layout that is a build's context begins with.
+/// URL prefix of a build context that is an OCI layout.
 pub const SCHEME: &str = "oci-layout://";
 
-/// A name of an image in a layout.
+/// The name of an image in a layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Label {
-    /// OCI's own, which may be any word.
+    /// An OCI `ref.name` annotation, which may be any string.
     Word(String),
-    /// A whole name, which `docker load` gives the image.
+    /// A full image reference, which `docker load` uses to tag the image.
     Name(Reference),
 }
 
-/// An open layout.
+/// An open OCI image layout.
 pub struct Layout {
     dir: PathBuf,
     content: Arc<ContentStore>,
-    /// `index.json`, with what others have written into it.
+    /// The contents of `index.json`, including fields written by other tools.
     index: Mutex<Value>,
-    /// What goes with this value.
+    /// A temporary directory that is deleted on drop.
     passing: Option<PathBuf>,
 }
 
@@ -54,10 +54,10 @@ impl Drop for Layout {
 }
 
 impl Layout {
-    /// The layout in `dir`, to be read.
+    /// Opens the layout in `dir` for reading.
     ///
     /// # Errors
-    /// [`Error::Io`]; what is wrong with its documents.
+    /// Fails with [`Error::Io`], or if `oci-layout` or `index.json` is invalid.
     pub fn open(dir: &Path) -> Result<Layout> {
         check_marker(&read(&dir.join("oci-layout"))?)?;
         let index = parsed(&read(&dir.join("index.json"))?)?;
@@ -69,10 +69,10 @@ impl Layout {
         })
     }
 
-    /// The layout in `dir`, which is made if it is not there, to be written too.
+    /// Opens the layout in `dir` for reading and writing, creating it if necessary.
     ///
     /// # Errors
-    /// As [`Layout::open`].
+    /// See [`Layout::open`].
     pub fn create(dir: &Path) -> Result<Layout> {
         let index = match dir.join("oci-layout").exists() {
             true => Layout::open(dir)?.locked().clone(),
@@ -83,25 +83,24 @@ impl Layout {
         Ok(Layout { dir: dir.to_owned(), content, index: Mutex::new(index), passing: Some(staging) })
     }
 
-    /// An empty one in `parent`, which goes with this value.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Creates an empty temporary layout in `parent`, which is deleted on drop.
     pub fn passing(parent: &Path) -> Result<Layout> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!(".orca-images-{}-{number}", std::process::id()));
-        // Nobody else may have made it, or read what is in it.
+        // The directory must not exist yet, and other users must not be able to read it.
         DirBuilder::new().mode(0o700).create(&dir).map_err(|error| Error::io("create", dir.display(), error))?;
         let mut layout = Layout::create(&dir).inspect_err(|_| drop(remove_tree(&dir)))?;
         layout.passing = Some(dir);
         Ok(layout)
     }
 
-    /// What an image archive has (an OCI layout or `docker save`'s, compressed or not), in a layout that goes with this value.
+    /// Loads an image archive into a temporary layout. The archive may be an OCI layout or `docker save` output,
+    /// compressed or not.
     ///
     /// # Errors
-    /// [`Error::LimitExceeded`], truncated or malformed archives, mismatched digests; nothing stays then.
+    /// Fails on [`Error::LimitExceeded`], a truncated or malformed archive, or a digest mismatch. No files are left
+    /// behind.
     pub fn of_archive(source: impl Read, parent: &Path) -> Result<Layout> {
         let layout = Layout::passing(parent)?;
         let files = Files::stage(&layout.content, source, Limits::default())?;
@@ -119,10 +118,10 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The image that `label` names; without one the only image that there is.
+    /// Returns the image named `label`. Without a label, the layout must contain exactly one image.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`] with the names that there are.
+    /// Returns [`Error::InvalidDocument`], which lists the available names.
     pub fn find(&self, label: Option<&Label>) -> Result<Descriptor> {
         let images = self.images()?;
         let mut found: Vec<&Descriptor> =
@@ -140,7 +139,7 @@ impl Layout {
         Err(Error::document(self.dir.display(), format!("it has {} images, {what}: {names}", images.len())))
     }
 
-    /// Whether an image has this name.
+    /// Returns whether the layout has an image with this name.
     pub fn has(&self, label: &Label) -> bool {
         self.images().is_ok_and(|images| images.iter().any(|image| label.is_of(image)))
     }
@@ -155,7 +154,7 @@ impl Layout {
         &self.content
     }
 
-    /// The manifest, index or config that `descriptor` names.
+    /// Reads and verifies the manifest, index or config that `descriptor` refers to.
     pub(crate) fn document(&self, descriptor: &Descriptor) -> Result<Vec<u8>> {
         let bytes = self.content.read(&descriptor.digest, DOCUMENT_LIMIT).map_err(|error| match error {
             Error::NoSuchBlob(digest) => {
@@ -171,10 +170,8 @@ impl Layout {
         Ok(bytes)
     }
 
-    /// Gives an image whose content is there a name, in place of the one that has it.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Adds an image to `index.json` under `label`, replacing any image with that name. The image's content must
+    /// already be in the layout.
     pub(crate) fn name(&self, image: Descriptor, label: Option<&Label>) -> Result<()> {
         self.list(image, label);
         for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.locked())] {
@@ -199,10 +196,11 @@ impl Layout {
         index["manifests"] = Value::Array(images);
     }
 
-    /// Writes it as an archive; `docker` has it be one of `docker save` too, for which every image must be of one platform.
+    /// Writes the layout as a tar archive. If `docker` is set, the archive is also valid `docker save` output, which
+    /// requires every image to be single-platform.
     ///
     /// # Errors
-    /// What is wrong with a blob; [`Error::Io`].
+    /// Fails if a blob is invalid, or with [`Error::Io`].
     pub fn pack(&self, docker: bool, writer: impl Write) -> Result<()> {
         let mut blobs = BTreeMap::new();
         for digest in self.content.list()? {
@@ -243,7 +241,7 @@ impl Label {
         BTreeMap::from([(FULL_NAME.to_owned(), name), (REF_NAME.to_owned(), short.to_owned())])
     }
 
-    /// As an image's name, if it can be one.
+    /// Returns the name as an image reference, if it parses as one.
     fn whole(&self) -> Option<Reference> {
         match self {
             Label::Word(word) => word.parse().ok(),
@@ -263,14 +261,14 @@ fn shown(image: &Descriptor) -> Option<&str> {
     image.annotation(FULL_NAME).or_else(|| image.annotation(REF_NAME))
 }
 
-/// An `index.json` with all that it says.
+/// Validates `index.json` and parses it with all its fields, including unknown ones.
 fn parsed(bytes: &[u8]) -> Result<Value> {
     Index::parse("index.json", bytes)?;
-    // An array can be read as an index, and has no keys to write to.
+    // A JSON array also deserializes as an index, but keys cannot be inserted into it, so require an object.
     parse_json("index.json", bytes).map(Value::Object)
 }
 
-/// A document of a layout's directory.
+/// Reads a file of at most `DOCUMENT_LIMIT` bytes from a layout directory.
 fn read(path: &Path) -> Result<Vec<u8>> {
     let failed = |error| Error::io("read", path.display(), error);
     let mut bytes = Vec::new();

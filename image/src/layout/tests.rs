@@ -4,7 +4,7 @@ use super::*;
 use crate::Digest;
 use crate::manifest::{MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST};
 
-/// An image of one layer in a layout.
+/// Adds a single-layer image to a layout.
 fn image(layout: &Layout, layer: &[u8], name: Option<Label>) -> Descriptor {
     let content = layout.content();
     let diff_id = content.put(layer).unwrap();
@@ -31,14 +31,14 @@ fn images_are_named_found_and_archived() {
     assert_eq!(found(&layout, word("2")).unwrap(), second.digest);
     let several = layout.find(None).unwrap_err().to_string();
     assert!(several.contains("2 images") && several.contains("1, 2"), "{several}");
-    // A name means what it was given last.
+    // Reusing a name moves it to the new image.
     let third = image(&layout, b"third", Some(word("2")));
     drop(layout);
     let layout = Layout::open(&dir.path().join("layout")).unwrap();
     assert_eq!((found(&layout, word("1")).unwrap(), found(&layout, word("2")).unwrap()), (first.digest, third.digest));
     assert_eq!(fs::read_dir(dir.path().join("layout")).unwrap().count(), 3, "nothing else is left");
 
-    // Archives are read as what they are: an OCI layout, or Docker's, which has no manifests.
+    // Both archive formats are detected: an OCI layout, and Docker's legacy format without manifests.
     let one = Layout::passing(dir.path()).unwrap();
     let name = Label::Name("team/app:1".parse().unwrap());
     let image = image(&one, &tar_of_nothing(), Some(name.clone()));
@@ -80,7 +80,7 @@ fn tar_of_nothing() -> Vec<u8> {
     tar::Builder::new(Vec::new()).into_inner().unwrap()
 }
 
-/// An archive without one of its files.
+/// Returns a copy of `archive` without the file `name`.
 fn without(archive: &[u8], name: &str) -> Vec<u8> {
     let mut kept = tar::Builder::new(Vec::new());
     for entry in tar::Archive::new(archive).entries().unwrap() {

@@ -1,7 +1,8 @@
-//! The image config: how to run an image, and of which layers it is made.
+//! The image config, which describes how to run an image and lists its layers.
 //!
-//! The OCI fields and those that Docker adds (Healthcheck, Shell, OnBuild). Configs that come from outside are kept as
-//! the bytes they were, so their digest holds; these types are the view of them, and the form of configs made here.
+//! It has the OCI fields and Docker's extensions (`Healthcheck`, `Shell`, `OnBuild`). Configs from external sources are
+//! stored as their original bytes, so that their digest stays valid. These types are used to read them, and to write
+//! locally created configs.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::digest::Digest;
 /// An image config ("image JSON").
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageConfig {
-    /// RFC 3339.
+    /// Creation time in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,22 +35,22 @@ pub struct ImageConfig {
 }
 
 impl ImageConfig {
-    /// What the image is built for.
+    /// Returns the platform that the image is built for.
     pub fn platform(&self) -> Platform {
         Platform { os: self.os.clone(), architecture: self.architecture.clone(), variant: self.variant.clone() }
     }
 }
 
-/// How a container of the image runs unless told otherwise: Docker's `Config`, with its key names.
+/// The default settings for containers of an image. This is Docker's `Config`, with the same JSON keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RunConfig {
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Keys are `port/protocol`; the values are empty objects, as Go writes sets.
+    /// Keys are `port/protocol`. The values are empty objects, which is how Go serializes sets.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub exposed_ports: BTreeMap<String, Unit>,
-    /// `KEY=value`, in order.
+    /// Environment variables as `KEY=value`, in order.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,7 +76,7 @@ pub struct RunConfig {
 }
 
 impl RunConfig {
-    /// The argv prefix that runs a shell-form command.
+    /// Returns the argv prefix that runs a shell-form command.
     pub fn shell_prefix(&self) -> Vec<String> {
         match &self.shell {
             Some(shell) if !shell.is_empty() => shell.clone(),
@@ -83,7 +84,7 @@ impl RunConfig {
         }
     }
 
-    /// Sets `key` to `value` in the environment, in place where it is already set.
+    /// Sets an environment variable. An existing variable keeps its position.
     pub fn set_env(&mut self, key: &str, value: &str) {
         let entry = format!("{key}={value}");
         match self.env.iter_mut().find(|old| old.split('=').next() == Some(key)) {
@@ -92,21 +93,21 @@ impl RunConfig {
         }
     }
 
-    /// The value of `key` in the environment.
+    /// Returns the value of the environment variable `key`.
     pub fn env_value(&self, key: &str) -> Option<&str> {
         self.env.iter().rev().find_map(|entry| entry.strip_prefix(key)?.strip_prefix('='))
     }
 }
 
-/// Go's `struct{}`: an empty object.
+/// An empty JSON object, equivalent to Go's `struct{}`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unit {}
 
-/// Docker's health check, with its key names; durations are nanoseconds and 0 means the default.
+/// A health check with Docker's JSON keys. Durations are in nanoseconds, and 0 selects the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Healthcheck {
-    /// `["NONE"]`, `["CMD", argv…]` or `["CMD-SHELL", command]`; empty inherits.
+    /// `["NONE"]`, `["CMD", argv…]` or `["CMD-SHELL", command]`. An empty list inherits the test.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "Vec::is_empty")]
     pub test: Vec<String>,
     #[serde(skip_serializing_if = "is_zero")]
@@ -125,13 +126,13 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// The layers, by the digests of their uncompressed tars.
+/// The layers of an image, identified by the digests of their uncompressed tar archives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootFs {
     /// Always `layers`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Bottom first.
+    /// The diff IDs of the layers, bottom first.
     #[serde(default, deserialize_with = "null_is_default")]
     pub diff_ids: Vec<Digest>,
 }
@@ -142,7 +143,7 @@ impl Default for RootFs {
     }
 }
 
-/// One step of how the image was made.
+/// One entry in the build history of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
@@ -158,7 +159,7 @@ pub struct History {
     pub empty_layer: Option<bool>,
 }
 
-/// Go writes nil maps and slices as null.
+/// Deserializes `null` as the default value, because Go serializes nil maps and slices as `null`.
 fn null_is_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: Default + Deserialize<'de>,

@@ -6,17 +6,17 @@
 use super::ImageConfig;
 use crate::error::{Error, Result};
 
-/// The most exposed ports: every port of TCP, UDP and SCTP.
+/// Maximum number of exposed ports: every TCP, UDP and SCTP port.
 pub const PORT_LIMIT: usize = 3 * 65_535;
-/// The most bytes of one list or map. With the default stack size, execve(2) accepts no more than this.
+/// Maximum size of one list or map, in bytes. With the default stack size, execve(2) accepts no more than this.
 const FIELD_BYTES: usize = 2 << 20;
-/// The most entries of one list or map.
+/// Maximum number of entries in one list or map.
 const FIELD_ENTRIES: usize = 10_000;
-/// The most volumes: each one costs a directory, a copy of the image's files and a mount per container.
+/// Maximum number of volumes. Each costs a directory, a copy of the image's files and a mount per container.
 const VOLUME_LIMIT: usize = 1000;
-/// The most history entries: ten Dockerfiles of the maximum length.
+/// Maximum number of history entries, enough for ten Dockerfiles of the maximum length.
 const HISTORY_LIMIT: usize = 100_000;
-/// The most bytes of a single name or path (PATH_MAX).
+/// Maximum length of a single name or path, in bytes (`PATH_MAX`).
 const NAME_BYTES: usize = 4096;
 
 impl ImageConfig {

@@ -1,4 +1,4 @@
-//! OCI image manifests, indexes and configs, and Docker's equal ones, as data. Pure.
+//! Data types for OCI image manifests, indexes and configs, and their Docker equivalents. Pure.
 //!
 //! Sources: the OCI image specification 1.1 and Docker's "Image Manifest Version 2, Schema 2".
 
@@ -20,11 +20,11 @@ pub use platform::Platform;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 
-/// The most bytes a manifest, index or config may have: 8 MiB, twice what registries take.
+/// Maximum size of a manifest, index or config: 8 MiB, twice what registries accept.
 pub const DOCUMENT_LIMIT: u64 = 8 << 20;
-/// How deep indexes nest.
+/// Maximum nesting depth of indexes.
 pub const NESTING_LIMIT: usize = 4;
-/// The most layers of one image: overlayfs takes 500 lower directories.
+/// Maximum number of layers in an image. overlayfs supports 500 lower directories.
 pub const LAYER_LIMIT: usize = 500;
 
 pub const MEDIA_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -37,13 +37,13 @@ pub const MEDIA_DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.man
 pub const MEDIA_DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 const MEDIA_DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 
-/// What a blob is and how it is found.
+/// An OCI content descriptor: the media type, digest and size of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
     pub media_type: String,
     pub digest: Digest,
-    /// In bytes.
+    /// Size in bytes.
     pub size: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
@@ -52,32 +52,32 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
-    /// A descriptor without platform and annotations.
+    /// Creates a descriptor without a platform or annotations.
     pub fn new(media_type: &str, digest: Digest, size: u64) -> Descriptor {
         Descriptor { media_type: media_type.to_owned(), digest, size, platform: None, annotations: None }
     }
 
-    /// Whether this names an index (Docker: manifest list).
+    /// Returns whether this refers to an index (a manifest list in Docker's terms).
     pub fn is_index(&self) -> bool {
         matches!(self.media_type.as_str(), MEDIA_INDEX | MEDIA_DOCKER_LIST)
     }
 
-    /// Whether this names the manifest of one image.
+    /// Returns whether this refers to a single image manifest.
     pub fn is_manifest(&self) -> bool {
         matches!(self.media_type.as_str(), MEDIA_MANIFEST | MEDIA_DOCKER_MANIFEST)
     }
 
-    /// Whether this names an OCI layer that isn't compressed.
+    /// Returns whether this refers to an uncompressed OCI layer.
     pub fn is_plain_layer(&self) -> bool {
         self.media_type == MEDIA_LAYER
     }
 
-    /// Whether this names a manifest that says something about another one (Docker's provenance and SBOM).
+    /// Returns whether this refers to an attestation manifest, such as Docker's provenance or SBOM.
     pub fn is_attestation(&self) -> bool {
         self.annotation("vnd.docker.reference.type").is_some()
     }
 
-    /// The annotation `key`.
+    /// Returns the value of the annotation `key`.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.annotations.as_ref()?.get(key).map(String::as_str)
     }
@@ -91,20 +91,21 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub media_type: Option<String>,
     pub config: Descriptor,
-    /// Bottom first.
+    /// The layers, bottom first.
     pub layers: Vec<Descriptor>,
 }
 
 impl Manifest {
-    /// An OCI manifest of `config` and `layers`, bottom first.
+    /// Creates an OCI manifest from `config` and `layers`, bottom first.
     pub fn new(config: Descriptor, layers: Vec<Descriptor>) -> Manifest {
         Manifest { schema_version: 2, media_type: Some(MEDIA_MANIFEST.to_owned()), config, layers }
     }
 
-    /// Reads a manifest.
+    /// Parses a manifest.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`] if it isn't one, is of another schema, or has over [`LAYER_LIMIT`] layers.
+    /// Returns [`Error::InvalidDocument`] if it is malformed, has another schema version, or has more than
+    /// [`LAYER_LIMIT`] layers.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<Manifest> {
         let manifest: Manifest = parse_json(what, bytes)?;
         if parse_json::<Shape>(what, bytes)?.suggests_index() {
@@ -125,10 +126,10 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Checks that `config` has as many layers, and is within [`ImageConfig::check_limits`].
+    /// Checks that `config` has the same number of layers as the manifest and passes [`ImageConfig::check_limits`].
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`].
+    /// Returns [`Error::InvalidDocument`].
     pub fn check_config(&self, what: &str, config: &ImageConfig) -> Result<()> {
         let (own, other) = (self.layers.len(), config.rootfs.diff_ids.len());
         if own != other {
@@ -137,13 +138,13 @@ impl Manifest {
         config.check_limits(what)
     }
 
-    /// Whether the config is an image's, not that of an artifact such as a signature or attestation.
+    /// Returns whether the manifest describes an image, and not an artifact such as a signature or attestation.
     pub fn is_image(&self) -> bool {
         matches!(self.config.media_type.as_str(), MEDIA_CONFIG | MEDIA_DOCKER_CONFIG)
     }
 }
 
-/// A list of manifests, one a platform.
+/// An image index: a list of manifests, one per platform.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
@@ -152,10 +153,10 @@ pub struct Index {
 }
 
 impl Index {
-    /// Reads an index.
+    /// Parses an index.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`] if it isn't one.
+    /// Returns [`Error::InvalidDocument`] if `bytes` is not a valid index.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<Index> {
         let index: Index = parse_json(what, bytes)?;
         if parse_json::<Shape>(what, bytes)?.suggests_manifest() {
@@ -170,15 +171,16 @@ impl Index {
         Ok(index)
     }
 
-    /// What it lists, without what only says something about others.
+    /// Returns the listed manifests, excluding attestations.
     pub fn images(&self) -> impl Iterator<Item = &Descriptor> {
         self.manifests.iter().filter(|descriptor| !descriptor.is_attestation())
     }
 
-    /// The first manifest that runs on `platform`; one without a platform is tried if there is nothing better. `image` is for the message.
+    /// Selects the manifest for `platform`. Prefers an exact match, then a compatible platform, then a manifest without
+    /// a platform. `image` is used in the error message.
     ///
     /// # Errors
-    /// [`Error::NoPlatform`] with those that there are.
+    /// Returns [`Error::NoPlatform`], which lists the available platforms.
     pub fn pick(&self, image: &str, platform: &Platform) -> Result<&Descriptor> {
         let fits = |descriptor: &&Descriptor| descriptor.platform.as_ref().is_some_and(|own| platform.runs(own));
         let exact = |descriptor: &&Descriptor| descriptor.platform.as_ref() == Some(platform);
@@ -193,10 +195,10 @@ impl Index {
         })
     }
 
-    /// The index that lists `manifests`, as registries and archives have it.
+    /// Serializes an OCI index that lists `manifests`.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`], which can't happen to data of these types.
+    /// The signature allows [`Error::InvalidDocument`], but these types always serialize.
     pub fn write(manifests: &[Descriptor]) -> Result<Vec<u8>> {
         let index = serde_json::json!({"schemaVersion": 2, "mediaType": MEDIA_INDEX, "manifests": manifests});
         to_json("image index", &index)
@@ -205,8 +207,8 @@ impl Index {
 
 const AMBIGUOUS: &str = "it is ambiguous: it has the fields or media type of both a manifest and an index";
 
-/// The fields that tell a manifest from an index. A document with both kinds would let one digest mean two different
-/// images, depending on the reader (CVE-2021-41190).
+/// The fields that distinguish a manifest from an index. A document with both kinds could resolve one digest to two
+/// different images, depending on the reader (CVE-2021-41190).
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shape {
@@ -227,7 +229,7 @@ impl Shape {
     }
 }
 
-/// What a manifest or an index holds on to.
+/// The descriptors that a manifest or index references.
 #[derive(Deserialize)]
 pub(crate) struct Holds {
     pub(crate) config: Option<Descriptor>,
@@ -238,13 +240,13 @@ pub(crate) struct Holds {
 }
 
 impl Holds {
-    /// Its blobs that are no documents of this kind themselves.
+    /// Returns the config and layers, but not the child manifests.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         self.config.iter().chain(&self.layers)
     }
 }
 
-/// What the images of an index run on; nothing for a document that is none.
+/// Returns the platforms of the images in an index. The list is empty if `document` is not an index.
 pub fn platforms(document: &[u8]) -> Vec<Platform> {
     let index = Index::parse("an index", document).map(|index| index.manifests).unwrap_or_default();
     // Attestations are listed as images of an unknown platform.
@@ -266,10 +268,10 @@ impl ImageConfig {
         Ok(bytes)
     }
 
-    /// Reads an image config.
+    /// Parses an image config.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`] if it isn't one.
+    /// Returns [`Error::InvalidDocument`] if `bytes` is not a valid image config.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<ImageConfig> {
         let config: ImageConfig = parse_json(what, bytes)?;
         if config.rootfs.kind != "layers" {
@@ -282,12 +284,12 @@ impl ImageConfig {
     }
 }
 
-/// Parses JSON of `what`, naming it in the error.
+/// Parses JSON. `what` names the document in the error.
 pub(crate) fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| Error::document(what, error))
 }
 
-/// Writes JSON of `what`.
+/// Serializes `value` as JSON. `what` names the document in the error.
 pub(crate) fn to_json<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| Error::document(what, error))
 }

@@ -1,4 +1,4 @@
-//! Platforms (`linux/amd64`, `linux/arm64/v8`) and which image fits which node.
+//! Platforms such as `linux/amd64` and `linux/arm64/v8`, and matching of images to nodes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-/// An operating system and a CPU architecture, by Go's names.
+/// An operating system and CPU architecture, using Go's names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Platform {
     pub os: String,
@@ -17,13 +17,14 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// The platform this program was compiled for.
+    /// Returns the platform that this binary was compiled for.
     pub fn host() -> Platform {
         let architecture = normal_architecture(std::env::consts::ARCH);
         Platform { os: std::env::consts::OS.to_owned(), architecture: architecture.to_owned(), variant: None }
     }
 
-    /// As BuildKit writes it: the variant of arm is always said, that which every machine of an architecture has never.
+    /// Normalizes the variant as BuildKit does: `arm` defaults to `v7`, and the baseline variants of `arm64` and
+    /// `amd64` are omitted.
     #[must_use]
     pub fn normal(self) -> Platform {
         let variant = match (self.architecture.as_str(), self.variant.as_deref()) {
@@ -34,8 +35,9 @@ impl Platform {
         Platform { variant, ..self }
     }
 
-    /// Whether a node of this platform runs images of `image`: same system and architecture; of the variants, arm64
-    /// needs `v8` or none, and any other named variant must be the same.
+    /// Returns whether a node of this platform can run an image built for `image`. The OS and architecture must match.
+    /// The image's variant must be absent or equal to the node's; a node without a variant accepts the baseline (`v8`
+    /// for arm64, `v1` for amd64).
     pub fn runs(&self, image: &Platform) -> bool {
         if self.os != image.os || self.architecture != normal_architecture(&image.architecture) {
             return false;

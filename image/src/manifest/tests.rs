@@ -17,7 +17,7 @@ fn docker_configs_with_nulls_are_read() {
     assert_eq!(ImageConfig::parse("config", no_run_config).unwrap().config, RunConfig::default());
 }
 
-/// The image specification: readers must not fail on properties that they do not know.
+/// The OCI image specification requires readers to ignore unknown properties.
 #[test]
 fn unknown_properties_are_skipped() {
     let descriptor = r#"{"mediaType":"application/vnd.oci.image.config.v1+json","size":2,"odd":[1],"urls":["https://x"],
@@ -35,7 +35,7 @@ fn unknown_properties_are_skipped() {
     assert_eq!(ImageConfig::parse("c", config).unwrap().config.cmd, Some(vec!["sh".to_owned()]));
 }
 
-/// What a document must have, each left out once.
+/// Removes each required field in turn.
 #[test]
 fn what_must_be_there_is_demanded() {
     let whole = serde_json::json!({"schemaVersion": 2, "layers": [], "config": {"size": 2,
@@ -96,7 +96,7 @@ fn env_is_set_in_place() {
     assert_eq!(config.env_value("B"), None);
 }
 
-/// CVE-2021-41190.
+/// Regression test for CVE-2021-41190.
 #[test]
 fn document_that_is_both_manifest_and_index_is_rejected() {
     use serde_json::json;
@@ -116,7 +116,7 @@ fn document_that_is_both_manifest_and_index_is_rejected() {
     assert_eq!(parse(json!({"schemaVersion": 2, "manifests": [blob]}))[1], Ok(()));
 }
 
-/// moby CVE-2021-21285.
+/// Regression test for moby CVE-2021-21285.
 #[test]
 fn manifest_with_too_many_layers_or_a_malformed_digest_is_rejected() {
     let blob = Descriptor::new(MEDIA_LAYER, Digest::of(b"x"), 1);

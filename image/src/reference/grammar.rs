@@ -1,4 +1,4 @@
-//! The character-level rules of the reference grammar, one predicate a production.
+//! The character-level rules of the reference grammar, with one predicate per production.
 
 /// `tag := [\w][\w.-]{0,127}`
 pub(super) fn is_tag(text: &str) -> bool {

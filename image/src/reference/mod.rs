@@ -1,5 +1,7 @@
-//! Image references: `[domain/]path[:tag][@digest]`, by the grammar of the distribution project's `reference` package
-//! (<https://github.com/distribution/reference>), with Docker's normalisation of familiar names. Pure.
+//! Parses image references, `[domain/]path[:tag][@digest]`. Pure.
+//!
+//! The grammar is that of the distribution project's `reference` package (<https://github.com/distribution/reference>),
+//! with Docker's normalization of familiar names.
 
 mod grammar;
 #[cfg(test)]
@@ -11,18 +13,18 @@ use std::str::FromStr;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 
-/// The registry of names that give none.
+/// The registry for names that do not specify one.
 pub const DEFAULT_DOMAIN: &str = "docker.io";
-/// The registry that a cluster is to its nodes: the managers have its images.
+/// The domain of the cluster's built-in registry, whose images are stored on the managers.
 pub const CLUSTER_DOMAIN: &str = "registry.orca";
-/// The tag of names that give neither tag nor digest, where one is needed.
+/// The tag for names that have neither a tag nor a digest.
 pub const DEFAULT_TAG: &str = "latest";
 const LEGACY_DEFAULT_DOMAIN: &str = "index.docker.io";
 const OFFICIAL_PREFIX: &str = "library/";
-/// The most characters a repository path may have (`RepositoryNameTotalLengthMax`).
+/// Maximum length of a repository path (`RepositoryNameTotalLengthMax`).
 const PATH_LIMIT: usize = 255;
 
-/// A normalised reference. Displays in canonical form (`docker.io/library/busybox:latest`).
+/// A normalized image reference. It displays in canonical form, such as `docker.io/library/busybox:latest`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reference {
     domain: String,
@@ -32,49 +34,49 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// The registry's host and port, such as `docker.io` or `localhost:5000`.
+    /// Returns the registry's host and port, such as `docker.io` or `localhost:5000`.
     pub fn domain(&self) -> &str {
         &self.domain
     }
 
-    /// The repository inside the registry, such as `library/busybox`.
+    /// Returns the repository path within the registry, such as `library/busybox`.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// The tag, if one was given.
+    /// Returns the tag, if the reference has one.
     pub fn tag(&self) -> Option<&str> {
         self.tag.as_deref()
     }
 
-    /// The digest, if one was given.
+    /// Returns the digest, if the reference has one.
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
     }
 
-    /// Canonical `domain/path`.
+    /// Returns the canonical `domain/path`.
     pub fn name(&self) -> String {
         format!("{}/{}", self.domain, self.path)
     }
 
-    /// `domain/path` as people write it: without `docker.io/` and `library/`.
+    /// Returns the name in familiar form, without `docker.io/` and `library/`.
     pub fn familiar_name(&self) -> String {
         if self.domain != DEFAULT_DOMAIN {
             return self.name();
         }
         match self.path.strip_prefix(OFFICIAL_PREFIX) {
-            // "library/a/b" isn't official: only a single component was ever given the prefix.
+            // "library/a/b" is not an official image. The prefix is only added to single-component names.
             Some(rest) if !rest.contains('/') => rest.to_owned(),
             _ => self.path.clone(),
         }
     }
 
-    /// The whole reference as people write it, such as `busybox:latest`.
+    /// Returns the full reference in familiar form, such as `busybox:latest`.
     pub fn familiar(&self) -> String {
         self.with_suffix(self.familiar_name())
     }
 
-    /// This reference with tag `latest` if it has neither tag nor digest (`TagNameOnly`).
+    /// Adds the tag `latest` if the reference has neither a tag nor a digest, like Docker's `TagNameOnly`.
     #[must_use]
     pub fn with_default_tag(mut self) -> Reference {
         if self.tag.is_none() && self.digest.is_none() {
@@ -83,7 +85,7 @@ impl Reference {
         self
     }
 
-    /// The same repository at `digest`, without a tag: what Docker lists under RepoDigests.
+    /// Returns the same repository pinned to `digest`, without a tag. Docker lists this form under `RepoDigests`.
     #[must_use]
     pub fn at_digest(&self, digest: Digest) -> Reference {
         Reference { domain: self.domain.clone(), path: self.path.clone(), tag: None, digest: Some(digest) }
@@ -111,7 +113,8 @@ impl fmt::Display for Reference {
 impl FromStr for Reference {
     type Err = Error;
 
-    /// Parses and normalises as `ParseNormalizedNamed` does: `busybox` means `docker.io/library/busybox`.
+    /// Parses and normalizes a reference like Docker's `ParseNormalizedNamed`: `busybox` becomes
+    /// `docker.io/library/busybox`.
     fn from_str(text: &str) -> Result<Reference> {
         parse(text).map_err(|reason| Error::InvalidReference { text: text.to_owned(), reason })
     }
@@ -154,17 +157,17 @@ fn parse_digest(text: &str) -> Result<Digest, &'static str> {
     text.parse().map_err(|_| "the digest is not sha256:<64 lower-case hex digits>, the only kind supported")
 }
 
-/// Whether a text is the name of a repository inside a registry.
+/// Returns whether `text` is a valid repository path within a registry.
 pub(crate) fn is_repository(text: &str) -> bool {
     text.len() <= PATH_LIMIT && grammar::is_path(text)
 }
 
-/// Whether a text is a tag.
+/// Returns whether `text` is a valid tag.
 pub(crate) fn is_tag(text: &str) -> bool {
     grammar::is_tag(text)
 }
 
-/// Cuts `:tag` off; a colon before the last slash belongs to the registry's port.
+/// Splits off the `:tag` suffix. A colon before the last slash belongs to the registry's port.
 fn split_tag(text: &str) -> (&str, Option<&str>) {
     match text.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
@@ -172,7 +175,8 @@ fn split_tag(text: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Docker's `splitDockerDomain`: the first component is a registry only if it looks like a host.
+/// Splits a name into registry and path like Docker's `splitDockerDomain`. The first component is a registry only if it
+/// looks like a host.
 fn split_domain(name: &str) -> (String, String) {
     let (domain, rest) = match name.split_once('/') {
         Some((first, rest)) if looks_like_host(first) => (first, rest),

@@ -1,4 +1,4 @@
-//! Artifacts: manifests whose layers are documents of any kind, such as a Compose application.
+//! OCI artifacts: manifests whose layers are arbitrary files, such as a Compose application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::digest::Digest;
 use crate::manifest::{Descriptor, MEDIA_MANIFEST, parse_json, to_json};
 use crate::reference::Reference;
 
-/// The config of an artifact that has none, by the OCI image specification 1.1.
+/// Media type of the empty config of an artifact (OCI image specification 1.1).
 pub const MEDIA_EMPTY: &str = "application/vnd.oci.empty.v1+json";
 const EMPTY: &[u8] = b"{}";
-/// The most documents of an artifact, and the most bytes of them all.
+/// Maximum number of layers in an artifact, and their maximum total size in bytes.
 const PARTS_MAX: usize = 256;
 const BYTES_MAX: u64 = 32 << 20;
 
@@ -26,45 +26,40 @@ pub struct ArtifactManifest {
     schema_version: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     media_type: Option<String>,
-    /// What it is; before version 1.1 of the specification the config's media type said so.
+    /// The artifact type. Before OCI 1.1, the config's media type served this purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// Nothing, under a media type.
+    /// An empty config, of which only the media type matters.
     pub config: Descriptor,
-    /// Its documents.
+    /// The artifact's files.
     pub layers: Vec<Descriptor>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     annotations: BTreeMap<String, String>,
 }
 
-/// A document of an artifact.
+/// One file (layer) of an artifact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// What it is.
     pub media_type: String,
-    /// What is said of it.
     pub annotations: BTreeMap<String, String>,
-    /// The document.
     pub content: Vec<u8>,
 }
 
-/// How an artifact's manifest says what it is.
+/// The type of an artifact, and the manifest field that declares it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Typed<'t> {
-    /// `artifactType`: OCI 1.1.
+    /// Declared in `artifactType` (OCI 1.1).
     Artifact(&'t str),
-    /// The media type of its config: OCI 1.0.
+    /// Declared as the config's media type (OCI 1.0).
     Config(&'t str),
 }
 
-/// An artifact that is to be pushed.
+/// An artifact to push.
 #[derive(Clone, Debug)]
 pub struct NewArtifact<'t> {
-    /// What it is.
     pub typed: Typed<'t>,
-    /// Its documents.
     pub parts: &'t [Part],
-    /// What is said of it.
+    /// Annotations for the manifest.
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -93,7 +88,7 @@ impl NewArtifact<'_> {
     }
 }
 
-/// An index, as far as artifacts are looked for in it.
+/// The fields of an index that are needed to find an artifact.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ArtifactIndex {
@@ -109,14 +104,11 @@ struct TypedDescriptor {
 
 impl Registries {
     fn registry(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<Arc<Repository>> {
-        // Mirrors are for images.
+        // Mirrors serve only images, so use the registry itself.
         self.repositories(reference, credentials)?.pop().ok_or(Error::Thread("looking for a registry"))
     }
 
-    /// Pushes an artifact under a tag.
-    ///
-    /// # Errors
-    /// In words for who asked. Without success the tag means what it meant before.
+    /// Pushes an artifact under a tag. On failure, the tag is unchanged.
     pub async fn push_artifact(
         &self,
         reference: &Reference,
@@ -145,10 +137,8 @@ impl Registries {
         push.await.map_err(|error: Error| error.of_push(reference))
     }
 
-    /// The manifest of the artifact that `reference` names, and its digest. Of an index it is that of the first of this type.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Fetches the manifest of the artifact `reference`, and returns it with its digest. For an index, selects the
+    /// first entry with the artifact type `wanted`.
     pub async fn artifact(
         &self,
         reference: &Reference,
@@ -181,10 +171,7 @@ impl Registries {
         fetch.await.map_err(|error: Error| error.of_pull(&name))
     }
 
-    /// The documents of an artifact, each verified.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Downloads and verifies the layers of an artifact.
     pub async fn artifact_parts(
         &self,
         reference: &Reference,
@@ -202,7 +189,7 @@ impl Registries {
     }
 }
 
-/// Sends a blob that is in memory, unless it is there.
+/// Uploads an in-memory blob, unless the repository already has it.
 async fn put(repository: &Repository, blob: &Descriptor, content: &[u8]) -> Result<()> {
     if repository.has_blob(&blob.digest).await? {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Being let in: basic authentication, and tokens (<https://distribution.github.io/distribution/spec/auth/token/>).
+//! Registry authentication: HTTP Basic and bearer tokens
+//! (<https://distribution.github.io/distribution/spec/auth/token/>).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,16 +14,16 @@ use super::challenge::{self, Challenge};
 use super::http::{ANSWER_MAX, Call, Http};
 use super::{Credentials, Error, Result, origin};
 
-/// How long a token is good for if its server doesn't say.
+/// Lifetime of a token if the server does not specify one.
 const TOKEN_LIFE: Duration = Duration::from_secs(60);
-/// How long before its end a token is not used any more.
+/// How long before its expiry a token is treated as expired.
 const TOKEN_MARGIN: Duration = Duration::from_secs(5);
 const CLIENT: &str = "orca";
 
-/// Who one is at one registry, and what it has let one do.
+/// The credentials for one registry, and the authorizations obtained with them.
 pub struct Auth {
     credentials: Option<Credentials>,
-    /// By scope.
+    /// Cached authorizations, keyed by scope.
     granted: Mutex<BTreeMap<String, Grant>>,
 }
 
@@ -31,7 +32,7 @@ struct Grant {
     ends: Option<Instant>,
 }
 
-/// What a token server answers.
+/// The response of a token server.
 #[derive(Deserialize)]
 struct Token {
     token: Option<String>,
@@ -40,7 +41,7 @@ struct Token {
     refresh_token: Option<String>,
 }
 
-/// A header that lets one in, and a token to be kept instead of the password.
+/// An `Authorization` header value, and an optional identity token to store instead of the password.
 pub struct Entry {
     pub header: String,
     pub identity: Option<String>,
@@ -51,28 +52,29 @@ impl Auth {
         Auth { credentials, granted: Mutex::default() }
     }
 
-    /// The header for `scope`, if one was given already and is good still.
+    /// Returns the cached `Authorization` header for `scope`, unless it has expired.
     pub fn header(&self, scope: &str) -> Option<String> {
         let granted = self.granted.lock().unwrap_or_else(PoisonError::into_inner);
         let grant = granted.get(scope).filter(|grant| grant.ends.is_none_or(|ends| Instant::now() < ends))?;
         Some(grant.header.clone())
     }
 
-    /// Whether what was given for `scope` is not good any more.
+    /// Returns whether the cached authorization for `scope` has expired.
     pub fn has_ended(&self, scope: &str) -> bool {
         let granted = self.granted.lock().unwrap_or_else(PoisonError::into_inner);
         granted.get(scope).is_some_and(|grant| grant.ends.is_some_and(|ends| Instant::now() >= ends))
     }
 
-    /// Answers the challenges of a refusal by `url`, for `scope`; `None` if there is nothing that could be answered.
+    /// Handles the challenges in a 401 response from `url`, and returns an `Authorization` header for `scope`. Returns
+    /// `None` if no challenge can be satisfied.
     ///
     /// # Errors
-    /// What the token server says.
+    /// Fails if the token request fails.
     pub async fn answer(&self, http: &Http, url: &Url, headers: &HeaderMap, scope: &str) -> Result<Option<String>> {
         Ok(self.enter(http, url, headers, scope, false).await?.map(|entry| entry.header))
     }
 
-    /// As [`Auth::answer`]; with `stay`, asks for a token that can be kept.
+    /// Like [`Auth::answer`], but if `stay` is set, also requests a refresh token that can be stored.
     pub async fn enter(
         &self,
         http: &Http,
@@ -118,7 +120,7 @@ impl Auth {
         stay: bool,
     ) -> Result<Token> {
         let insecure = |url: &Url| origin::may_be_insecure(url, &http.settings().insecure);
-        // Where to get tokens is the registry's word; that they don't travel in the clear is ours.
+        // The registry chooses the token server, but credentials must not be sent in cleartext.
         let realm = origin::redirect(url, realm, insecure(url));
         let realm = realm.map_err(|reason| Error::Redirect { url: origin::shown(url), reason })?;
         // An insecure registry does not make every other host insecure.

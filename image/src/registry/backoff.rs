@@ -1,16 +1,19 @@
-//! How long to wait before something is tried again. Pure.
+//! Computes the delay before a retry. Pure.
 
 use std::time::Duration;
 
-/// How often something is tried in a row without progress.
+/// Maximum number of consecutive attempts without progress.
 pub const ATTEMPTS: u32 = 6;
-/// The longest wait that a registry may ask for; whoever asks for more is told to the user instead.
+/// The longest `Retry-After` that is honored. If a registry requests a longer delay, the error is reported to the user
+/// instead.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 const FIRST: Duration = Duration::from_millis(250);
 const MAX: Duration = Duration::from_secs(15);
 
-/// The wait after failure number `failures` (from 1); `None`: give up. It doubles with each failure, between half of it and
-/// all of it by `jitter` (0 to 1), so that many clients don't come back at once. What the registry asked for is respected.
+/// Returns the delay after failure number `failures` (counted from 1), or `None` to give up.
+///
+/// The delay doubles with each failure. `jitter` (0 to 1) scales it to between 50% and 100%, so that clients do not
+/// retry in lockstep. The delay is never shorter than the registry's `retry_after`.
 pub fn wait(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
     if failures >= ATTEMPTS || retry_after.is_some_and(|asked| asked > RETRY_AFTER_MAX) {
         return None;
@@ -20,7 +23,8 @@ pub fn wait(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Option
     Some(retry_after.map_or(own, |asked| asked.max(own)))
 }
 
-/// `Retry-After`: seconds, or a date (RFC 9110, section 10.2.3), of which `now` is in seconds since 1970.
+/// Parses a `Retry-After` header, which holds seconds or a date (RFC 9110, section 10.2.3). `now` is in seconds since
+/// the Unix epoch.
 pub fn retry_after(value: &str, now: i64) -> Option<Duration> {
     let value = value.trim();
     if let Ok(seconds) = value.parse::<u32>() {
@@ -30,7 +34,7 @@ pub fn retry_after(value: &str, now: i64) -> Option<Duration> {
     Some(Duration::from_secs(u64::try_from(date.saturating_sub(now)).unwrap_or(0)))
 }
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT` in seconds since 1970.
+/// Parses a date such as `Sun, 06 Nov 1994 08:49:37 GMT` into seconds since the Unix epoch.
 fn http_date(text: &str) -> Option<i64> {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let (_, text) = text.split_once(", ")?;

@@ -1,25 +1,25 @@
-//! `WWW-Authenticate`: what a registry wants to be told (RFC 9110, section 11.6.1). Pure.
+//! Parses the `WWW-Authenticate` header (RFC 9110, section 11.6.1). Pure.
 
-/// Longest header value that is looked at.
+/// Maximum length of a header value. Longer values are ignored.
 const VALUE_LIMIT: usize = 16 << 10;
 
-/// One way to authenticate.
+/// An authentication challenge from a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Challenge {
-    /// User and password with each request.
+    /// The username and password must be sent with each request.
     Basic,
-    /// A token from `realm`.
+    /// A bearer token must be requested from `realm`.
     Bearer {
-        /// Where tokens are given.
+        /// URL of the token server.
         realm: String,
-        /// What the token is for, if it says so.
+        /// The service that the token is for.
         service: Option<String>,
-        /// What it must allow, if it says so.
+        /// The access that the token must grant.
         scope: Option<String>,
     },
 }
 
-/// The challenges of one header value that are known here, in order; what can't be read ends the list.
+/// Returns the supported challenges in a header value, in order. Parsing stops at the first malformed part.
 pub fn parse(value: &str) -> Vec<Challenge> {
     if value.len() > VALUE_LIMIT {
         return Vec::new();
@@ -43,14 +43,14 @@ pub fn parse(value: &str) -> Vec<Challenge> {
     found
 }
 
-/// A token (RFC 9110, section 5.6.2) and what follows it.
+/// Splits a leading token (RFC 9110, section 5.6.2) from the rest of `text`.
 fn token(text: &str) -> Option<(&str, &str)> {
     let is_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
     let end = text.find(|c| !is_token(c)).unwrap_or(text.len());
     (end > 0).then(|| text.split_at(end))
 }
 
-/// `key=value, key="value"`, up to the next challenge, and what follows.
+/// Parses `key=value, key="value"` up to the next challenge. Returns the parameters and the remaining text.
 fn parameters(text: &str) -> (Vec<(String, String)>, &str) {
     let mut found = Vec::new();
     let mut rest = text;
@@ -69,7 +69,7 @@ fn parameters(text: &str) -> (Vec<(String, String)>, &str) {
     }
 }
 
-/// A quoted string, without quotes and escapes, and what follows it.
+/// Parses a quoted string. Returns its unescaped value and the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.strip_prefix('"')?.char_indices();

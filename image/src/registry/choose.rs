@@ -1,4 +1,4 @@
-//! Which manifest a name means for a platform, and how much of its image is not here.
+//! Selects the manifest of an image for a platform, and computes how much of the image is missing locally.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, P
 use crate::reference::Reference;
 use crate::store::Store;
 
-/// A manifest for the platform, with its config.
+/// The manifest selected for a platform, with its config.
 pub struct Chosen {
     pub document: Document,
     pub manifest: Manifest,
@@ -18,7 +18,7 @@ pub struct Chosen {
     pub config_bytes: Vec<u8>,
 }
 
-/// Where documents come from, and for what.
+/// Selects the manifest for a platform from a repository.
 pub struct Choice<'a> {
     pub repository: &'a Repository,
     pub store: &'a Store,
@@ -26,7 +26,7 @@ pub struct Choice<'a> {
 }
 
 impl Choice<'_> {
-    /// Follows indexes to the first manifest that runs on the platform.
+    /// Follows indexes down to the first manifest that runs on the platform.
     pub async fn choose(&self, name: &Reference, top: Document) -> Result<Chosen> {
         let mut document = top;
         for _ in 0..=NESTING_LIMIT {
@@ -81,11 +81,8 @@ impl Choice<'_> {
 }
 
 impl Registries {
-    /// The bytes that [`fetch`](Self::fetch) would bring of an image that is asked for by its digest. Brings its documents only, and
-    /// keeps nothing.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Returns the number of bytes that [`fetch`](Self::fetch) would download for an image requested by digest. Fetches
+    /// only the manifest and config, and stores nothing.
     pub async fn missing(&self, store: &Arc<Store>, request: &PullRequest, peers: &[Peer]) -> Result<u64> {
         let name = &request.reference;
         let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
@@ -114,7 +111,7 @@ impl Registries {
     }
 }
 
-/// What a document is: as its registry says, else as it says itself.
+/// Returns the media type of a manifest or index, from the registry's `Content-Type` or else from the document itself.
 pub fn media_type(what: &str, document: &Document) -> Result<String> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -136,7 +133,7 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
     }
     let served = &document.descriptor;
     if let Some(own) = typed.media_type {
-        // A document that contradicts its label could be read as two things by two readers.
+        // If the document contradicts its Content-Type, two clients could interpret it differently.
         if (served.is_manifest() || served.is_index()) && own != served.media_type {
             let reason = format!("it is served as {:?} and calls itself {own:?}", served.media_type);
             return Err(crate::Error::InvalidDocument { what: what.to_owned(), reason }.into());

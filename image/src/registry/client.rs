@@ -1,4 +1,4 @@
-//! One repository at one server: manifests, blobs, tags, uploads.
+//! A client for one repository on one server: manifests, blobs, tags and uploads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,62 +25,61 @@ use crate::manifest::{
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 use crate::store::Known;
 
-/// What is asked for, the newest forms first.
+/// The accepted manifest media types, newest format first.
 const MANIFESTS: [&str; 4] = [MEDIA_MANIFEST, MEDIA_INDEX, MEDIA_DOCKER_MANIFEST, MEDIA_DOCKER_LIST];
-/// What a manifest or blob is.
+/// The header that holds the digest of a manifest or blob.
 pub const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
-/// The parameter that says of which registry the repository is, as containerd's mirrors have it.
+/// The query parameter that names the repository's upstream registry, as used by containerd mirrors.
 pub const NAMESPACE: &str = "ns";
-/// The platform that an index is wanted for, or [`EVERY`].
+/// The query parameter that names the platform needed from an index, or [`EVERY`].
 pub const PLATFORM: &str = "platform";
-/// All of them.
+/// The platform value that selects all platforms.
 pub const EVERY: &str = "all";
-/// The digest of an image that another node is to take over.
+/// The query parameter with the digest of an image that another node should replicate.
 pub const TAKEN: &str = "digest";
-/// Since when a name means that, or nothing: seconds since 1970.
+/// The query parameter with the time at which a tag was set or removed, in seconds since the Unix epoch.
 pub const SINCE: &str = "since";
-/// How long it may take to do so.
+/// Timeout for another manager to replicate an image.
 const TAKING: Duration = Duration::from_secs(1800);
-/// The same for removing one.
+/// Timeout for another manager to remove a tag.
 const REMOVING: Duration = Duration::from_secs(30);
-/// Between nodes: the image came from a registry, which may have another one by now.
+/// Node-to-node header that marks an image as pulled from a registry, where the tag may have moved since.
 pub const PULLED: HeaderName = HeaderName::from_static("orca-pulled");
-/// Between nodes: when the image got its name, in seconds since 1970.
+/// Node-to-node header with the time at which the image was tagged, in seconds since the Unix epoch.
 pub const NAMED_AT: HeaderName = HeaderName::from_static("orca-named-at");
-/// Most names that one list has.
+/// Maximum number of names in a list of tags or repositories.
 const NAMES_MAX: usize = 100_000;
 
-/// A repository, with what its server has let one do.
+/// A client for one repository, with its cached authorizations.
 pub struct Repository {
     http: Arc<Http>,
     endpoint: Endpoint,
     base: OnceCell<Url>,
     auth: Auth,
     reference: Reference,
-    /// Another node has images of all registries, and must be told of which.
+    /// Whether the server is another node. Nodes hold images from all registries, so requests must name the registry.
     of_node: bool,
-    /// It was not reached, or took too long, where others can be asked as well.
+    /// Whether the server was unreachable or too slow, so that other sources should be preferred.
     is_left_alone: AtomicBool,
 }
 
-/// A document and what it is.
+/// A manifest or index with its descriptor.
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// Its bytes, as they are.
+    /// The raw bytes, as received.
     pub bytes: Vec<u8>,
-    /// What they are.
     pub descriptor: Descriptor,
 }
 
-/// What a request to begin an upload led to.
+/// The result of starting a blob upload.
 pub enum Upload {
-    /// The blob is there already.
+    /// The repository already has the blob.
     Mounted,
-    /// Where its bytes go.
+    /// The URL to upload the blob to.
     To(Url),
 }
 
-/// What one wants to do.
+/// The access to request for a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     Pull,
@@ -98,7 +97,7 @@ impl Repository {
         Repository { http, endpoint, base, auth, reference, of_node: false, is_left_alone }
     }
 
-    /// The same repository as another node has it.
+    /// Creates a client for the repository on another node.
     pub fn of_node(http: Arc<Http>, base: Url, reference: Reference) -> Repository {
         let endpoint = Endpoint { base, insecure: false, mirror: true };
         Repository { of_node: true, ..Repository::new(http, endpoint, reference, None) }
@@ -112,7 +111,7 @@ impl Repository {
         self.endpoint.mirror
     }
 
-    /// Has others asked instead, where there are any.
+    /// Marks the server as unhealthy, so that other sources are used if there are any.
     pub fn leave_alone(&self) {
         self.is_left_alone.store(true, Ordering::Relaxed);
     }
@@ -121,12 +120,12 @@ impl Repository {
         self.is_left_alone.load(Ordering::Relaxed)
     }
 
-    /// Its server, as messages name it.
+    /// Returns the server's `host[:port]`, for messages.
     pub fn host(&self) -> String {
         authority(&self.endpoint.base)
     }
 
-    /// Returns the address of its server, unless the server is known by name.
+    /// Returns the server's socket address, or `None` if its URL has a host name.
     pub fn address(&self) -> Option<SocketAddr> {
         let base = &self.endpoint.base;
         Some(SocketAddr::new(origin::address(base)?, base.port_or_known_default()?))
@@ -137,12 +136,12 @@ impl Repository {
         format!("repository:{}:{actions}", self.reference.path())
     }
 
-    /// The URL below which the registry answers.
+    /// Returns the registry's base URL.
     pub async fn base(&self) -> Result<Url> {
         self.base.get_or_try_init(|| base(&self.http, &self.endpoint)).await.cloned()
     }
 
-    /// The names of all repositories, if the registry tells them.
+    /// Returns the names of all repositories, or `None` if the registry does not list them.
     pub async fn catalog(&self) -> Result<Option<Vec<String>>> {
         let url = join(&self.base().await?, "v2/_catalog")?;
         match self.names(url, "registry:catalog:*", "list of repositories").await {
@@ -159,7 +158,8 @@ impl Repository {
         Ok(url)
     }
 
-    /// Has another manager give the repository's tag a meaning: the image of a digest, which it takes over from whoever has it, or none.
+    /// Replicates a tag record to another manager. That manager fetches the image from any node that has it, or removes
+    /// the tag if the record has no digest.
     pub async fn hand_over(&self, tag: &str, meaning: &Meaning) -> Result<()> {
         let mut url = self.url(&format!("manifests/{tag}")).await?;
         url.query_pairs_mut().append_pair(SINCE, &meaning.since.to_string());
@@ -179,7 +179,7 @@ impl Repository {
         }
     }
 
-    /// What names of the cluster's own registry mean to another manager.
+    /// Fetches another manager's records for all tags of the cluster registry.
     pub async fn published(&self) -> Result<Published> {
         let mut url = join(&self.base().await?, "v2/_catalog")?;
         url.query_pairs_mut().append_pair(NAMESPACE, CLUSTER_DOMAIN);
@@ -192,7 +192,8 @@ impl Repository {
         serde_json::from_slice(&bytes).map_err(flaw)
     }
 
-    /// What another node says of a tag or digest, asked once; of an index only if it has what that has for a platform, or [`EVERY`].
+    /// Looks up a tag or digest on another node, without retries. An index is reported only if the node has its content
+    /// for `platform`, which may be [`EVERY`].
     pub async fn known(&self, wanted: &str, platform: Option<&str>) -> Result<Option<Known>> {
         let mut url = self.url(&format!("manifests/{wanted}")).await?;
         if let Some(platform) = platform {
@@ -213,8 +214,8 @@ impl Repository {
         }
     }
 
-    /// A request to the server, or to where it has led one, which is told nothing of who one is; whether it is to the
-    /// server.
+    /// Builds a request, and returns it with whether `url` has the registry's origin. Requests to other origins carry
+    /// no credentials.
     async fn call(&self, method: Method, url: &Url, scope: &str) -> Result<(Call, bool)> {
         let (base, mut call) = (self.base().await?, Call::new(method, url.clone(), self.endpoint.insecure));
         let is_own = base.origin() == url.origin();
@@ -228,7 +229,7 @@ impl Repository {
         Ok((call, is_own))
     }
 
-    /// Sends a request without a body, with what lets it in.
+    /// Sends a request without a body. On a 401 response, authenticates and retries once.
     async fn ask(
         &self,
         method: Method,
@@ -251,7 +252,7 @@ impl Repository {
         }
     }
 
-    /// The manifest or index under a tag or digest; a digest is verified.
+    /// Fetches a manifest or index by tag or digest, and verifies its digest.
     pub async fn manifest(&self, name: &str) -> Result<Document> {
         let url = self.url(&format!("manifests/{name}")).await?;
         let accept: Vec<(HeaderName, String)> = vec![(ACCEPT, MANIFESTS.join(", "))];
@@ -264,7 +265,7 @@ impl Repository {
             let media_type = text(response.headers(), &CONTENT_TYPE);
             let bytes = self.http.read(&url, response.into_body(), DOCUMENT_LIMIT, "the manifest").await?;
             let digest = Digest::of(&bytes);
-            // The digest that was asked for, and the one that the registry says it sends.
+            // Verify both the requested digest and the digest that the registry reports.
             for expected in [Some(name), claimed.as_deref()].into_iter().flatten() {
                 if let Ok(expected) = expected.parse::<Digest>()
                     && expected != digest
@@ -280,7 +281,7 @@ impl Repository {
         .await
     }
 
-    /// A small blob, whole and verified.
+    /// Downloads a small blob into memory and verifies it.
     pub async fn document(&self, descriptor: &Descriptor) -> Result<Vec<u8>> {
         let url = self.url(&format!("blobs/{}", descriptor.digest)).await?;
         if descriptor.size > DOCUMENT_LIMIT {
@@ -301,12 +302,12 @@ impl Repository {
         .await
     }
 
-    /// The answer to a request for a blob from byte `have` on, and where it comes from.
+    /// Requests a blob from byte offset `have` onwards. Returns the URL and the response.
     pub async fn blob(&self, digest: &Digest, have: u64) -> Result<(Url, Response<Incoming>)> {
         self.part(digest, range::request(have)).await
     }
 
-    /// The same for what a `Range` names.
+    /// Requests a blob with an optional `Range` header. Returns the URL and the response.
     pub async fn part(&self, digest: &Digest, range: Option<String>) -> Result<(Url, Response<Incoming>)> {
         let url = self.url(&format!("blobs/{digest}")).await?;
         let headers: Vec<_> = range.into_iter().map(|value| (RANGE, value)).collect();
@@ -318,13 +319,13 @@ impl Repository {
         }
     }
 
-    /// All tags, in the registry's order.
+    /// Returns all tags, in the registry's order.
     pub async fn tags(&self) -> Result<Vec<String>> {
         let url = self.url("tags/list").await?;
         self.names(url, &self.scope(Access::Pull), "list of tags").await
     }
 
-    /// All names of a list that comes in pages.
+    /// Fetches all pages of a paginated list of names.
     async fn names(&self, mut url: Url, scope: &str, what: &str) -> Result<Vec<String>> {
         #[derive(Deserialize)]
         struct Page {
@@ -357,7 +358,7 @@ impl Repository {
         }
     }
 
-    /// Whether the blob is there.
+    /// Returns whether the repository has the blob.
     pub async fn has_blob(&self, digest: &Digest) -> Result<bool> {
         let url = self.url(&format!("blobs/{digest}")).await?;
         persist(|| async {
@@ -371,7 +372,7 @@ impl Repository {
         .await
     }
 
-    /// Begins an upload, or has the registry take the blob over from its repository `from`.
+    /// Starts an upload, or mounts the blob from the repository `from` on the same registry.
     pub async fn begin(&self, digest: &Digest, from: Option<&str>) -> Result<Upload> {
         let mut url = self.url("blobs/uploads/").await?;
         let mut scope = self.scope(Access::Push);
@@ -399,12 +400,13 @@ impl Repository {
         Ok(next.map_err(|reason| Error::Redirect { url: origin::shown(url), reason })?.url)
     }
 
-    /// Gives an upload up that has begun. Registries that do not take that forget it by themselves.
+    /// Cancels an upload. Errors are ignored, because registries without support for this expire uploads automatically.
     pub async fn cancel(&self, begun: &Url) {
         let _ = self.ask(Method::DELETE, begun, &self.scope(Access::Push), &[]).await;
     }
 
-    /// How far an upload of `size` bytes has come, and where it goes on. `None`: from the beginning, elsewhere.
+    /// Returns the URL and offset at which to resume an upload of `size` bytes, or `None` if a new upload must be
+    /// started.
     pub async fn progress(&self, begun: &Url, size: u64) -> Option<(Url, u64)> {
         let response = self.ask(Method::GET, begun, &self.scope(Access::Push), &[]).await.ok()?;
         if response.status() != StatusCode::NO_CONTENT {
@@ -415,14 +417,14 @@ impl Repository {
         (url.origin() == begun.origin()).then_some((url, offset))
     }
 
-    /// Sends a blob from byte `offset` on to where its upload began; the caller bounds the wait.
+    /// Uploads a blob from byte `offset` onwards to the upload URL `to`. The caller is responsible for the timeout.
     pub async fn put_blob(&self, to: &Url, blob: &Descriptor, offset: u64, body: Body) -> Result<()> {
         let mut url = to.clone();
         url.query_pairs_mut().append_pair("digest", &blob.digest.to_string());
         let scope = self.scope(Access::Push);
         let (mut call, is_own) = self.call(Method::GET, to, &scope).await?;
         if is_own && self.auth.has_ended(&scope) {
-            // The body goes out only once: who is to be refused finds out without it.
+            // The body can be sent only once, so renew the expired token with a bodiless request first.
             let refused = self.http.get(&call).await?;
             call.authorization = self.auth.answer(&self.http, to, refused.headers(), &scope).await?;
         }
@@ -440,7 +442,7 @@ impl Repository {
         }
     }
 
-    /// Names a manifest.
+    /// Uploads a manifest under a tag or digest.
     pub async fn put_manifest(&self, name: &str, document: &Document) -> Result<()> {
         let url = self.url(&format!("manifests/{name}")).await?;
         persist(|| async {
@@ -464,7 +466,7 @@ impl Repository {
     }
 }
 
-/// The URL below which a server answers: one that may be insecure is asked with TLS first.
+/// Determines the base URL of a server. For an insecure registry, tries HTTPS first and falls back to HTTP.
 async fn base(http: &Http, endpoint: &Endpoint) -> Result<Url> {
     let base = endpoint.base.clone();
     if !endpoint.insecure || base.scheme() == "http" {
@@ -477,7 +479,7 @@ async fn base(http: &Http, endpoint: &Endpoint) -> Result<Url> {
         Err(error) => return Err(error),
     };
     let mut plain = base;
-    // A URL's port that isn't written is its scheme's.
+    // If the URL has no explicit port, changing the scheme also changes the port.
     let set = plain.set_scheme("http");
     match http.get(&call(&plain)?).await {
         Ok(_) if set.is_ok() => Ok(plain),
@@ -485,7 +487,8 @@ async fn base(http: &Http, endpoint: &Endpoint) -> Result<Url> {
     }
 }
 
-/// Asks whether `credentials` are taken; a token to be kept instead of a password comes back.
+/// Verifies `credentials` with the registry. Returns an identity token to store instead of the password, if the
+/// registry issued one.
 pub async fn login(http: &Http, endpoint: &Endpoint, credentials: Credentials) -> Result<Option<String>> {
     let base = persist(|| base(http, endpoint)).await?;
     let url = join(&base, "v2/")?;
@@ -493,7 +496,7 @@ pub async fn login(http: &Http, endpoint: &Endpoint, credentials: Credentials) -
     let mut call = Call::new(Method::GET, url.clone(), endpoint.insecure);
     let response = persist(|| http.get(&call)).await?;
     if response.status() == StatusCode::OK {
-        // It takes everybody.
+        // The registry does not require authentication.
         return Ok(None);
     }
     if response.status() != StatusCode::UNAUTHORIZED || !response.headers().contains_key(WWW_AUTHENTICATE) {
@@ -526,7 +529,7 @@ fn text(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
     headers.get(name)?.to_str().ok().map(str::to_owned)
 }
 
-/// The target of `Link: <...>; rel="next"` (RFC 8288).
+/// Returns the target of `Link: <...>; rel="next"` (RFC 8288).
 fn next_page(value: &str) -> Option<&str> {
     value.split(',').find_map(|link| {
         let (target, parameters) = link.trim().strip_prefix('<')?.split_once('>')?;

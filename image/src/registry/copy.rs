@@ -1,5 +1,5 @@
-//! Images from place to place, as they are: between registries, nodes, and layouts in directories and archives. Nothing is unpacked, and
-//! between registries and nodes blobs pass through memory piece by piece.
+//! Copies images unchanged between registries, nodes, and OCI layouts in directories or archives. Nothing is unpacked.
+//! Between registries and nodes, blobs are streamed through memory.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,52 +28,52 @@ use crate::manifest::{Descriptor, Holds, ImageConfig, Index, Manifest, NESTING_L
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 use crate::store::{Lease, Store};
 
-/// A repository's name, and who one is there.
+/// An image reference with the credentials for its registry.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// The name.
     pub reference: Reference,
-    /// Who one is.
     pub credentials: Option<Credentials>,
 }
 
-/// Where an image is copied from, or to.
+/// The source or destination of an image copy.
 #[derive(Clone)]
 pub enum End {
-    /// A name in a registry.
+    /// An image in a registry.
     Registry(Place),
-    /// The repository of a name, where the image comes to have only its digest.
+    /// A repository in a registry. The image is pushed by digest only, without a tag.
     Repository(Place),
-    /// An image of the node to which a way leads.
+    /// An image on the node that the dialer connects to.
     Node(Way, Reference),
-    /// An image of a layout, by its name if it has one.
+    /// An image in an OCI layout, with its optional name.
     Layout(Arc<Layout>, Option<Label>),
 }
 
-/// An end that is read.
+/// The opened source of a copy.
 enum Side {
     Registry(Arc<Repository>),
     Layout(Arc<Layout>),
 }
 
-/// An end that is written to.
+/// The opened destination of a copy.
 enum Target {
     Registry(Arc<Repository>),
     Disk(Arc<ContentStore>),
 }
 
-/// Two ends, and what was copied between them.
+/// The state of one copy operation.
 struct Copy {
     from: Side,
     to: Target,
-    /// Where both are at one registry: the path there of the first.
+    /// The source repository path for cross-repository mounts, if source and destination are on the same registry.
     mount: Option<String>,
     done: BTreeSet<Digest>,
-    /// The node whose content the second is, and what is kept there from collection.
+    /// If the destination is a node's store: that store, and the leases that protect the copied content from garbage
+    /// collection.
     leases: Option<(Arc<Store>, Vec<Lease>)>,
 }
 
-/// Brings all that `top`, a manifest or an index, holds on to, for every platform. It stays as long as the leases do.
+/// Fetches the manifest or index `top` and everything that it references, for all platforms. The content is retained as
+/// long as the returned leases are held.
 pub(super) async fn gather(from: &Arc<Repository>, store: &Arc<Store>, top: &Digest) -> Result<Vec<Lease>> {
     let document = from.manifest(&top.to_string()).await?;
     let to = Target::Disk(Arc::clone(store.content()));
@@ -83,44 +83,36 @@ pub(super) async fn gather(from: &Arc<Repository>, store: &Arc<Store>, top: &Dig
     Ok(copy.leases.map(|(_, leases)| leases).unwrap_or_default())
 }
 
-/// What a name is asked for by.
+/// Returns the digest of `name` or, if it has none, its tag.
 fn wanted(name: &Reference) -> String {
     name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string)
 }
 
 impl Registries {
-    /// The manifest or index that `place` names, as its registry has it.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Fetches the manifest or index of `place` from its registry.
     pub async fn manifest(&self, place: &Place) -> Result<Document> {
         let name = place.reference.clone().with_default_tag();
         self.single(place)?.manifest(&wanted(&name)).await.map_err(|error| error.of_pull(&name))
     }
 
-    /// Returns the id of the image whose manifest has the digest of `image`, as read from the node that `way` leads to.
-    /// The manifest is verified against that digest. Returns `None` for an index.
+    /// Returns the ID of the image whose manifest has the digest of `image`, as read from the node that `way` connects
+    /// to. The manifest is verified against that digest. Returns `None` for an index.
     ///
     /// # Errors
-    /// Fails if the node does not deliver that manifest.
+    /// Fails if the node does not return that manifest.
     pub async fn image_id(&self, way: &Way, image: &Reference) -> Result<Option<Digest>> {
         let document = self.node(way, image)?.manifest(&wanted(image)).await.map_err(|error| error.of_pull(image))?;
         Ok(Manifest::parse("the manifest", &document.bytes).ok().map(|manifest| manifest.config.digest))
     }
 
-    /// A document of the repository that `place` names, such as an image's config; verified.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Downloads and verifies a small blob, such as an image config, from the repository of `place`.
     pub async fn document(&self, place: &Place, descriptor: &Descriptor) -> Result<Vec<u8>> {
         let document = self.single(place)?.document(descriptor).await;
         document.map_err(|error| error.of_pull(&place.reference))
     }
 
-    /// Gives `document`, whose parts must be there, the tag that `place` names, or none if `place` names its digest.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Pushes `document` under the tag of `place`, or untagged if `place` has the document's digest. The content that
+    /// it references must already be in the repository.
     pub async fn put_manifest(&self, place: &Place, document: &Document) -> Result<()> {
         let name = place.reference.clone().with_default_tag();
         let digest = name.digest().filter(|digest| **digest == document.descriptor.digest);
@@ -129,11 +121,8 @@ impl Registries {
         put.map_err(|error| error.of_push(&name))
     }
 
-    /// Copies what `from` names, with all of its platforms or only what it has for `platform`, and gives it the name of `to`. Returns what
-    /// it is.
-    ///
-    /// # Errors
-    /// In words for who asked; the name of `to` means what it meant before then.
+    /// Copies the image `from` to `to`, with all platforms or only `platform`. Returns the descriptor of the copied
+    /// manifest or index. On failure, the destination tag is unchanged.
     pub async fn copy(&self, from: &End, to: &End, platform: Option<&Platform>) -> Result<Descriptor> {
         let (source, mut document) = match from {
             End::Registry(place) | End::Repository(place) => {
@@ -187,11 +176,11 @@ impl Registries {
             return self.node(way, &place.reference);
         }
         let repositories = self.repositories(&place.reference, place.credentials.as_ref())?;
-        // Mirrors are for pulling whole images.
+        // Mirrors are used only for pulling complete images.
         repositories.into_iter().next_back().ok_or(Error::Thread("looking for a registry"))
     }
 
-    /// The repository of `image` as a node has it.
+    /// Returns a client for the repository of `image` on another node.
     pub(super) fn node(&self, way: &Way, image: &Reference) -> Result<Arc<Repository>> {
         let http = Http::by_way(Arc::clone(&self.settings), Arc::clone(way));
         let base = Url::parse("http://node/").map_err(|_| Error::Thread("looking for a node"))?;
@@ -209,7 +198,7 @@ impl End {
         if let End::Node(_, image) = self { Some(image) } else { self.place() }
     }
 
-    /// Its name in a registry.
+    /// Returns the image reference if the endpoint is in a registry.
     fn place(&self) -> Option<&Reference> {
         match self {
             End::Registry(place) | End::Repository(place) => Some(&place.reference),
@@ -218,7 +207,7 @@ impl End {
     }
 }
 
-/// What waits for the disk.
+/// Runs disk I/O on `layout` on a blocking thread.
 async fn on_disk<T: Send + 'static>(
     layout: &Arc<Layout>,
     work: impl FnOnce(&Layout) -> crate::Result<T> + Send + 'static,
@@ -240,7 +229,7 @@ impl Side {
         }
     }
 
-    /// The manifest for a platform, through indexes.
+    /// Follows indexes down to the manifest for `platform`.
     async fn of_platform(&self, what: &str, top: Document, platform: &Platform) -> Result<Document> {
         let mut document = top;
         for _ in 0..=NESTING_LIMIT {
@@ -265,7 +254,7 @@ impl Side {
         Err(crate::Error::InvalidDocument { what: what.to_owned(), reason }.into())
     }
 
-    /// The bytes of a blob from byte `offset` on.
+    /// Streams a blob from byte `offset` onwards.
     async fn read(&self, blob: &Descriptor, offset: u64) -> Result<Body> {
         let from = match self {
             Side::Registry(from) => from,
@@ -284,7 +273,7 @@ impl Side {
 }
 
 impl Copy {
-    /// Copies a manifest after what it holds on to.
+    /// Copies everything that a manifest or index references, and then the document itself.
     async fn tree(&mut self, document: Document, name: &str, depth: usize) -> Result<()> {
         let what = format!("manifest {}", document.descriptor.digest);
         if depth > NESTING_LIMIT {
@@ -353,7 +342,7 @@ impl Copy {
             counter.fetch_add(frame.data_ref().map_or(0, |piece| piece.len() as u64), Ordering::Relaxed);
             frame
         });
-        // The registry compares what came with the digest.
+        // The registry verifies the received content against the digest.
         let put = to.put_blob(url, blob, offset, body.boxed_unsync());
         tokio::select! {
             result = put => result,

@@ -1,4 +1,4 @@
-//! Docker's `config.json`: who one is at which registry. Pure; [`super::login`] reads and writes it.
+//! The registry credentials in Docker's `config.json`. Pure. [`super::login`] reads and writes the file.
 
 use std::fmt;
 
@@ -9,22 +9,21 @@ use serde_json::{Map, Value, json};
 use super::{Error, Result};
 use crate::reference::DEFAULT_DOMAIN;
 
-/// Under what Docker keeps the credentials of its own registry.
+/// The key under which Docker stores the credentials for Docker Hub.
 const DEFAULT_KEY: &str = "https://index.docker.io/v1/";
-/// The user name by which helpers tell that the secret is an identity token.
+/// The username with which credential helpers mark the secret as an identity token.
 const TOKEN_USER: &str = "<token>";
 
-/// Who one is at a registry. Its `Debug` shows no secret.
+/// Credentials for a registry. The `Debug` output omits secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// User and password.
+    /// A username and password.
     Password {
-        /// As the registry knows one.
         username: String,
         /// The password, or a personal access token.
         password: String,
     },
-    /// A token that the registry's token server gave at login.
+    /// A token that the registry's token server issued at login.
     IdentityToken(String),
 }
 
@@ -40,7 +39,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The value of an `Authorization` header, where it can be one.
+    /// Returns the `Authorization` header value for Basic authentication, or `None` for an identity token.
     pub fn basic(&self) -> Option<String> {
         match self {
             Credentials::Password { username, password } => {
@@ -51,28 +50,28 @@ impl Credentials {
     }
 }
 
-/// Where the credentials of a registry are.
+/// The location of a registry's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Nowhere.
+    /// No credentials are stored.
     Nowhere,
-    /// In the file itself.
+    /// The credentials are stored in `config.json`.
     File(Credentials),
-    /// With the program `docker-credential-NAME`.
+    /// The credentials are stored by the helper `docker-credential-<NAME>`.
     Helper(String),
 }
 
-/// `config.json`, with all that is in it.
+/// The contents of Docker's `config.json`, including unknown fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DockerConfig {
     document: Map<String, Value>,
 }
 
 impl DockerConfig {
-    /// Reads the file's text.
+    /// Parses the contents of `config.json`.
     ///
     /// # Errors
-    /// [`Error::File`] with `path`.
+    /// Returns [`Error::File`] with `path` if it is not a JSON object.
     pub fn parse(path: &str, bytes: &[u8]) -> Result<DockerConfig> {
         let invalid = |reason: String| Error::File { path: path.to_owned(), reason };
         if bytes.trim_ascii().is_empty() {
@@ -85,17 +84,17 @@ impl DockerConfig {
         }
     }
 
-    /// The file's text.
+    /// Serializes the config as indented JSON.
     pub fn to_text(&self) -> String {
         let mut bytes = Vec::new();
         let formatter = serde_json::ser::PrettyFormatter::with_indent(b"\t");
         let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
-        // Writing a value into memory cannot fail.
+        // Serializing to memory cannot fail.
         let _ = serde::Serialize::serialize(&self.document, &mut serializer);
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Where the credentials of the registry `domain` are.
+    /// Returns where the credentials for the registry `domain` are stored.
     pub fn find(&self, domain: &str) -> Source {
         match self.helper(domain) {
             Some(program) => Source::Helper(program),
@@ -103,14 +102,14 @@ impl DockerConfig {
         }
     }
 
-    /// The credentials of the registry `domain` that are in the text itself.
+    /// Returns the credentials for the registry `domain` that are stored in the file itself.
     pub fn own(&self, domain: &str) -> Option<Credentials> {
         let own = |(key, entry): (&String, &Value)| names(key, domain).then(|| credentials(entry)).flatten();
         let auths = self.document.get("auths").and_then(Value::as_object);
         auths.into_iter().flatten().find_map(own)
     }
 
-    /// The helper that keeps the credentials of `domain`, if they aren't kept in the file.
+    /// Returns the credential helper for `domain`, if one is configured.
     pub fn helper(&self, domain: &str) -> Option<String> {
         let helpers = self.document.get("credHelpers").and_then(Value::as_object);
         let own = helpers.into_iter().flatten().find(|(key, _)| names(key, domain)).map(|(_, program)| program);
@@ -118,13 +117,13 @@ impl DockerConfig {
         Some(program.to_owned()).filter(|program| !program.is_empty())
     }
 
-    /// Whether anything of `domain` is in the file.
+    /// Returns whether `auths` has an entry for `domain`.
     pub fn mentions(&self, domain: &str) -> bool {
         let auths = self.document.get("auths").and_then(Value::as_object);
         auths.is_some_and(|auths| auths.keys().any(|key| names(key, domain)))
     }
 
-    /// Keeps `credentials` in the file; `None` notes that a helper has them.
+    /// Stores `credentials` in the config. `None` writes an empty entry, which indicates that a helper stores them.
     pub fn set(&mut self, domain: &str, credentials: Option<&Credentials>) {
         self.erase(domain);
         let entry = match credentials {
@@ -143,7 +142,7 @@ impl DockerConfig {
         }
     }
 
-    /// Removes what the file has of `domain`.
+    /// Removes the `auths` entries for `domain`.
     pub fn erase(&mut self, domain: &str) {
         if let Some(auths) = self.document.get_mut("auths").and_then(Value::as_object_mut) {
             auths.retain(|key, _| !names(key, domain));
@@ -151,12 +150,12 @@ impl DockerConfig {
     }
 }
 
-/// Under what the credentials of `domain` are kept: what helpers are asked for.
+/// Returns the key for the credentials of `domain`, both in the file and for credential helpers.
 pub fn key(domain: &str) -> &str {
     if domain == DEFAULT_DOMAIN { DEFAULT_KEY } else { domain }
 }
 
-/// Whether `key` of `auths` or `credHelpers` means `domain`: older files have URLs there.
+/// Returns whether a key in `auths` or `credHelpers` refers to `domain`. Older files use URLs as keys.
 fn names(key: &str, domain: &str) -> bool {
     let bare = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
     let host = bare.split('/').next().unwrap_or_default();
@@ -164,7 +163,7 @@ fn names(key: &str, domain: &str) -> bool {
     host == domain
 }
 
-/// One entry of `auths`.
+/// Parses one entry of `auths`.
 fn credentials(entry: &Value) -> Option<Credentials> {
     let text = |key: &str| entry.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
     if let Some(token) = text("identitytoken") {
@@ -180,10 +179,7 @@ fn credentials(entry: &Value) -> Option<Credentials> {
     Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() })
 }
 
-/// Reads what a helper prints after `get`.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses the output of a credential helper's `get` command.
 pub fn parse_helper(output: &[u8]) -> Result<Credentials, String> {
     let document: Value = serde_json::from_slice(output).map_err(|error| format!("it prints no JSON: {error}"))?;
     let text = |key: &str| document.get(key).and_then(Value::as_str).map(str::to_owned);
@@ -194,7 +190,7 @@ pub fn parse_helper(output: &[u8]) -> Result<Credentials, String> {
     }
 }
 
-/// What a helper reads for `store`.
+/// Returns the JSON input for a credential helper's `store` command.
 pub fn helper_input(domain: &str, credentials: &Credentials) -> String {
     let (username, secret) = match credentials {
         Credentials::Password { username, password } => (username.as_str(), password),

@@ -1,4 +1,4 @@
-//! Files of the web, for builds.
+//! Downloads files over HTTP for builds.
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -16,31 +16,25 @@ use crate::archive::Limits;
 use crate::build::Spool;
 use crate::digest::Digest;
 
-/// What the web says of a file.
+/// The metadata of a remote file, from its HTTP response headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WebFile {
-    /// What its server calls it, else the end of its URL; never a path.
+    /// The file name from `Content-Disposition`, or else the last URL segment. It never contains a slash.
     pub name: String,
-    /// What tells one content of this URL from another, if its server says that.
+    /// The strong `ETag`, if the server sent one. It identifies this version of the content.
     pub version: Option<String>,
-    /// When it was changed: seconds since the epoch.
+    /// The `Last-Modified` time, in seconds since the Unix epoch.
     pub modified: Option<i64>,
 }
 
 impl Registries {
-    /// What is said of the file, which is not downloaded.
-    ///
-    /// # Errors
-    /// Why its server doesn't give it.
+    /// Returns the metadata of the file at `url` without downloading its content.
     pub async fn web_file(&self, url: &Url) -> Result<WebFile> {
         let http = Http::new(self.settings.clone());
         persist(|| async { Ok(WebFile::of(url, open(&http, url).await?.headers())) }).await
     }
 
-    /// Downloads a blob of the repository that `place` names into an empty file; whoever reads it verifies it.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Downloads a blob from the repository of `place` into the empty file `to`. The caller must verify the content.
     pub async fn blob(&self, place: &Place, digest: &Digest, to: &File) -> Result<()> {
         let repository = self.single(place)?;
         let fetch = persist(|| async {
@@ -50,10 +44,10 @@ impl Registries {
         fetch.await.map_err(|error| error.of_pull(&place.reference))
     }
 
-    /// Downloads a file into an empty one.
+    /// Downloads `url` into the empty file `to`.
     ///
     /// # Errors
-    /// Why it doesn't come; [`Error::Image`] for one that is larger than the largest archive.
+    /// Fails if the request fails, or with [`Error::Image`] if the file exceeds the archive size limit.
     pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
         let http = Http::new(self.settings.clone());
         persist(|| async {
@@ -66,7 +60,7 @@ impl Registries {
     }
 }
 
-/// Writes an answer's body into a file, in place of what is there.
+/// Writes a response body to `file`, replacing its contents.
 async fn keep(http: &Http, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
     let failed = |error| crate::Error::io("keep", shown(url), error);
     file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
@@ -86,7 +80,7 @@ async fn open(http: &Http, url: &Url) -> Result<Response<Incoming>> {
     let response = http.get(&Call::new(Method::GET, url.clone(), false)).await?;
     match response.status() {
         StatusCode::OK => Ok(response),
-        // An answer without all of it is none to a request for all of it.
+        // Any success status other than 200 means that the response lacks the complete file.
         status if status.is_success() => {
             Err(Error::Protocol { host: authority(url), reason: format!("it answers with {status}") })
         }
@@ -103,14 +97,14 @@ impl WebFile {
         let last = url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_plain(name));
         WebFile {
             name: told.or(last).unwrap_or_else(|| "download".to_owned()),
-            // A weak one is of contents that only mean the same.
+            // A weak ETag does not guarantee identical bytes.
             version: text(ETAG).filter(|tag| !tag.starts_with("W/")).map(str::to_owned),
             modified: modified.and_then(|time| i64::try_from(time.as_secs()).ok()),
         }
     }
 }
 
-/// The file's name of `attachment; filename="NAME"` (RFC 6266).
+/// Returns the file name in `attachment; filename="NAME"` (RFC 6266).
 fn file_name(value: &str) -> Option<String> {
     let name = value.split(';').find_map(|part| part.trim().strip_prefix("filename="))?;
     Some(name.trim_matches('"').to_owned()).filter(|name| is_plain(name))

@@ -1,4 +1,4 @@
-//! What can go wrong between a node and a registry.
+//! Errors of registry operations.
 
 use std::time::Duration;
 
@@ -7,12 +7,11 @@ use url::Url;
 use super::origin::authority;
 use crate::reference::Reference;
 
-/// Shorthand for results of this room.
+/// Shorthand for results of this module.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A failure, for the person who must act.
+/// An error from a registry operation. The messages are written for the user.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)] // the messages say it
 pub enum Error {
     #[error(transparent)]
     Image(#[from] crate::Error),
@@ -73,7 +72,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether it may go better the next time. A server that was never reached probably isn't there.
+    /// Returns whether a retry may succeed. Connection failures are not retried, because a server that was never
+    /// reached probably does not exist.
     pub(super) fn is_passing(&self) -> bool {
         match self {
             Error::Broken { .. } => true,
@@ -82,13 +82,14 @@ impl Error {
         }
     }
 
-    /// Whether the registry refuses what it was sent, for what it is and not for who sends it.
+    /// Returns whether the registry rejected the request because of its content, as opposed to authorization, timing or
+    /// rate limits.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Error::Status { status: 400..=499, .. })
             && !matches!(self, Error::Status { status: 401 | 403 | 408 | 425 | 429, .. })
     }
 
-    /// How long the registry asks to be left alone.
+    /// Returns the delay that the registry requested with `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         match self {
             Error::Status { retry_after, .. } => *retry_after,
@@ -96,7 +97,7 @@ impl Error {
         }
     }
 
-    /// In the middle of a download, a server that can't be reached was there before.
+    /// Converts a connection failure during a download into a retryable error, since the server was reachable before.
     pub(super) fn in_the_middle(self) -> Error {
         match self {
             Error::Connect { host, reason } => Error::Broken { host, what: "a layer".to_owned(), reason },
@@ -104,7 +105,7 @@ impl Error {
         }
     }
 
-    /// As what has come of so many attempts.
+    /// Appends the number of attempts to the error message.
     pub(super) fn after(self, attempts: u32) -> Error {
         let tried = |text: String| format!("{text} (tried {attempts} times)").trim_start().to_owned();
         match self {
@@ -116,7 +117,7 @@ impl Error {
         }
     }
 
-    /// In the words of who pulls `reference`.
+    /// Converts the error into a user-facing error for a pull of `reference`.
     pub(super) fn of_pull(self, reference: &Reference) -> Error {
         match self {
             Error::Status { status: 401 | 403, message, .. } => {
@@ -144,7 +145,7 @@ impl Error {
         }
     }
 
-    /// In the words of who pushes `reference`.
+    /// Converts the error into a user-facing error for a push of `reference`.
     pub(super) fn of_push(self, reference: &Reference) -> Error {
         match self {
             Error::Status { status: 401 | 403, message, .. } => {

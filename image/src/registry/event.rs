@@ -1,51 +1,49 @@
-//! What a pull or push tells while it goes on.
+//! Progress events of a pull or push.
 
 use tokio::sync::mpsc;
 
 use crate::digest::Digest;
 
-/// News of a pull or push.
+/// A progress event of a pull or push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A line for people.
+    /// A status line for the user.
     Message(String),
-    /// Who is asked for what comes: hosts, with their ports.
+    /// The hosts, with their ports, that the following content is requested from.
     From(Vec<String>),
-    /// A layer has come along.
+    /// The progress of one layer.
     Layer {
-        /// Of the blob.
+        /// Digest of the layer's blob.
         digest: Digest,
-        /// How far.
         state: LayerState,
-        /// Bytes so far.
+        /// Bytes transferred so far.
         current: u64,
-        /// Bytes in all.
+        /// Total size in bytes.
         total: u64,
-        /// Where it was mounted from, why it is tried again.
+        /// Extra information, such as the repository that the layer was mounted from or the reason for a retry.
         detail: Option<String>,
     },
-    /// A tag is done.
+    /// The pull or push of one tag has finished.
     Done(Done),
 }
 
-/// The end of a tag's pull or push.
+/// The result of pulling or pushing one tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// Canonical, with its tag or digest.
+    /// The canonical reference, with its tag or digest.
     pub reference: String,
-    /// Of the manifest or index.
+    /// Digest of the manifest or index.
     pub digest: Digest,
-    /// Whether the name means another image than before.
+    /// Whether the reference now points to a different image.
     pub changed: bool,
-    /// The image.
+    /// The image ID.
     pub id: Digest,
-    /// Bytes of the manifest.
+    /// Size of the manifest in bytes.
     pub size: u64,
 }
 
-/// How far a layer is.
+/// The transfer state of a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // the words are Docker's
 pub enum LayerState {
     Preparing,
     Waiting,
@@ -60,17 +58,17 @@ pub enum LayerState {
     Retrying,
 }
 
-/// Takes news. A listener that has gone is no reason to stop: whoever drops the work does that.
+/// Sends progress events. A closed receiver does not stop the transfer; drop the transfer's future to cancel it.
 #[derive(Clone)]
 pub struct Reporter(mpsc::Sender<Event>);
 
 impl Reporter {
-    /// Tells `events`.
+    /// Creates a reporter that sends to `events`.
     pub fn new(events: mpsc::Sender<Event>) -> Reporter {
         Reporter(events)
     }
 
-    /// Tells of something.
+    /// Sends an event, waiting if the channel is full.
     pub async fn tell(&self, event: Event) {
         let _ = self.0.send(event).await;
     }
@@ -79,7 +77,7 @@ impl Reporter {
         self.tell(Event::Layer { digest, state, current: 0, total, detail: None }).await;
     }
 
-    /// How many bytes a layer has; a listener that is behind misses some of it.
+    /// Reports the byte progress of a layer. The event is dropped if the channel is full.
     pub(super) fn bytes(&self, digest: Digest, state: LayerState, current: u64, total: u64) {
         let _ = self.0.try_send(Event::Layer { digest, state, current, total, detail: None });
     }

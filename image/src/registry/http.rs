@@ -1,4 +1,4 @@
-//! Requests to registries: HTTP/1.1 over TCP or TLS, with a bound on every wait and every answer.
+//! The HTTP client for registries: HTTP/1.1 over TCP or TLS, with timeouts and response size limits.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -28,35 +28,35 @@ use super::{Error, Result, Settings, backoff, origin, problem, tls};
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 type Https = Client<HttpsConnector<Connector>, Body>;
 
-/// How long a connection may take to come about.
+/// Timeout for connecting to a registry.
 const CONNECT: Duration = Duration::from_secs(10);
-/// The same between nodes of a cluster.
+/// Timeout for connecting to another node of the cluster.
 const CONNECT_NODE: Duration = Duration::from_secs(2);
-/// How many redirects are followed.
+/// Maximum number of redirects to follow.
 const REDIRECTS: usize = 8;
-/// Largest document that tells of an error, or holds a token or tags.
+/// Maximum size of an error, token or tag list response, in bytes.
 pub const ANSWER_MAX: u64 = 1 << 20;
 
-/// Why a redirect to an address of one's own network is not followed.
+/// The error message for a redirect from a public server to a private address.
 pub const PRIVATE: &str = "it leads to a private address, which a server of the public network must not make this machine ask; \
                            a registry whose layers are there must be in your network itself";
 
-/// Requests of one pull, push or login. Connections are kept between them.
+/// The HTTP client for one pull, push or login. It reuses connections between requests.
 pub struct Http {
     settings: Arc<Settings>,
     names: Names,
-    /// By host, whether it may be insecure, and whether only public addresses are gone to.
+    /// Clients keyed by host, whether the host may be insecure, and whether only public addresses are allowed.
     clients: Mutex<HashMap<(String, bool, bool), Https>>,
-    /// How a node of the cluster is spoken to; `None`: registries are.
+    /// The transport to a cluster node, or `None` if this client talks to registries.
     node: Option<Node>,
     meter: Option<RateMeter>,
 }
 
-/// A node of the cluster.
+/// The transport to another node of the cluster.
 enum Node {
-    /// At its port, which this is for.
+    /// A direct connection to the node's port, with the TLS config for that node.
     Near(Arc<rustls::ClientConfig>),
-    /// Through others.
+    /// A tunnel through other nodes.
     Far(Way),
 }
 
@@ -71,19 +71,19 @@ pub struct Call {
     pub url: Url,
     pub headers: Vec<(HeaderName, String)>,
     pub authorization: Option<String>,
-    /// Whether its host may be insecure.
+    /// Whether the host may be used without verified TLS.
     pub insecure: bool,
-    /// A server of the public network has led here, which may lead nowhere else.
+    /// Whether a public server directed the client here, so that only public addresses are allowed.
     pub public: bool,
 }
 
 impl Call {
-    /// A request without headers.
+    /// Creates a request without headers.
     pub fn new(method: Method, url: Url, insecure: bool) -> Call {
         Call { method, url, headers: Vec::new(), authorization: None, insecure, public: false }
     }
 
-    /// With one more header.
+    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: impl Into<String>) -> Call {
         self.headers.push((name, value.into()));
@@ -106,12 +106,12 @@ impl Call {
     }
 }
 
-/// No body.
+/// Returns an empty request body.
 pub fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body that is in memory.
+/// Returns a request body with the given bytes.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
@@ -121,12 +121,12 @@ impl Http {
         Http { settings, names: Names::default(), clients: Mutex::default(), node: None, meter: None }
     }
 
-    /// Requests to one node of the cluster, which `config` is for. There is no proxy on the way.
+    /// Creates a client for the cluster node that `config` authenticates. It does not use proxies.
     pub fn of_node(settings: Arc<Settings>, config: Arc<rustls::ClientConfig>) -> Http {
         Http { node: Some(Node::Near(config)), ..Http::new(settings) }
     }
 
-    /// Requests to the node to which `way` leads.
+    /// Creates a client for the node that `way` connects to.
     pub fn by_way(settings: Arc<Settings>, way: Way) -> Http {
         Http { node: Some(Node::Far(way)), ..Http::new(settings) }
     }
@@ -155,8 +155,8 @@ impl Http {
 
     /// Sends a request without a body and follows redirects.
     ///
-    /// Once a redirect leaves the origin of `call`, no `Authorization` is sent and `WWW-Authenticate` is removed from the
-    /// response, so no caller can mistake a third party's challenge for the registry's (containerd CVE-2020-15157).
+    /// Once a redirect leaves the origin of `call`, no `Authorization` is sent and `WWW-Authenticate` is removed from
+    /// the response, so no caller can mistake a third party's challenge for the registry's (containerd CVE-2020-15157).
     /// Redirects and challenges of another node are ignored: a worker could use them to make this node send requests.
     pub async fn get(&self, call: &Call) -> Result<Response<Incoming>> {
         let (mut call, mut left_origin) = (call.clone(), false);
@@ -186,12 +186,15 @@ impl Http {
         Err(Error::Redirect { url: shown(&call.url), reason: "there are too many" })
     }
 
-    /// Looks at where a server leads one, by a redirect or in words: from the public network nothing leads to a private
-    /// address, as what answers there may trust this machine. Whether only public addresses may be gone to from there,
-    /// as it is already where `public`.
+    /// Checks a URL `to` that the server `from` supplied in a redirect, token realm or upload location. A public server
+    /// must not direct the client to a private address, because services there may trust this machine.
+    ///
+    /// Returns whether later requests are restricted to public addresses. Once `public` is set, the restriction
+    /// remains.
     ///
     /// # Errors
-    /// [`Error::Redirect`] where `to` is such an address itself; what a name means is looked at when it is gone to.
+    /// Returns [`Error::Redirect`] if `to` is a forbidden IP address. Host names are checked later, when they are
+    /// resolved.
     pub async fn led(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
         let public = public || self.is_public(from).await;
         match public && origin::address(to).is_some_and(is_private) {
@@ -205,7 +208,7 @@ impl Http {
         self.bounded(call, self.send(call, full(body))).await
     }
 
-    /// Sends a request; the wait for its answer has no bound but the caller's.
+    /// Sends a request without a response timeout. The caller must apply one.
     pub async fn send(&self, call: &Call, body: Body) -> Result<Response<Incoming>> {
         let client = self.client(call)?;
         let mut request = call.request(body)?;
@@ -225,13 +228,13 @@ impl Http {
         })
     }
 
-    /// Whether a server has no private address, as far as this machine is who would know.
+    /// Returns whether a server has no private address, as far as local DNS can determine.
     async fn is_public(&self, url: &Url) -> bool {
         if let Some(address) = origin::address(url) {
             return !is_private(address);
         }
         let found = self.names.clone().addresses(url.host_str().unwrap_or_default().to_owned()).await;
-        // Behind a proxy names may mean nothing here.
+        // Behind a proxy, the name may not resolve locally.
         found.map_or(true, |mut addresses| !addresses.any(|address| is_private(address.ip())))
     }
 
@@ -248,7 +251,7 @@ impl Http {
         tcp.set_nodelay(true);
         let (config, proxies, patience) = match &self.node {
             Some(Node::Near(config)) => (rustls::ClientConfig::clone(config), Proxies::default(), CONNECT_NODE),
-            // There is no TLS within a way.
+            // Connections through a tunnel do not use TLS.
             Some(Node::Far(_)) => (tls::config(&host, true, &[])?, Proxies::default(), CONNECT),
             None => {
                 let config = tls::config(&host, insecure, &self.settings.certificates)?;
@@ -264,7 +267,7 @@ impl Http {
         Ok(client)
     }
 
-    /// The next piece of a body, within patience; `None` at its end.
+    /// Returns the next chunk of a body, or `None` at its end. Fails if no data arrives within the timeout.
     pub async fn chunk(&self, url: &Url, body: &mut Incoming) -> Result<Option<Bytes>> {
         let broken = |reason: String| Error::Broken { host: authority(url), what: "the answer".to_owned(), reason };
         loop {
@@ -277,7 +280,7 @@ impl Http {
                 Err(_) => return Err(broken(silence(self.settings.patience))),
                 Ok(None) => return Ok(None),
                 Ok(Some(Err(error))) => return Err(broken(reasons(&error))),
-                // Trailers say nothing that is needed.
+                // Trailers are not needed.
                 Ok(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => return Ok(Some(data)),
                     Err(_) => continue,
@@ -286,7 +289,7 @@ impl Http {
         }
     }
 
-    /// The whole body, if it has at most `limit` bytes.
+    /// Reads a whole body. Fails if it is larger than `limit` bytes.
     pub async fn read(&self, url: &Url, mut body: Incoming, limit: u64, what: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while let Some(chunk) = self.chunk(url, &mut body).await? {
@@ -299,7 +302,7 @@ impl Http {
         Ok(bytes)
     }
 
-    /// Makes an error of an answer with an unexpected status.
+    /// Converts a response with an unexpected status into an error.
     pub async fn unexpected(&self, method: &'static str, url: &Url, response: Response<Incoming>) -> Error {
         let status = response.status().as_u16();
         if response.status() == StatusCode::UNAUTHORIZED
@@ -308,7 +311,7 @@ impl Http {
             return Error::ForeignChallenge { host: authority(url), target: target.clone() };
         }
         let retry_after = retry_after(response.headers());
-        // What can't be read of the explanation doesn't hide the status.
+        // Report the status even if the error body cannot be read.
         let body = self.read(url, response.into_body(), ANSWER_MAX, "the explanation").await.unwrap_or_default();
         Error::Status { method, url: shown(url), status, message: problem::message(&body), retry_after }
     }
@@ -323,7 +326,8 @@ pub fn silence(patience: Duration) -> String {
     format!("nothing came for {} s", patience.as_secs_f64())
 }
 
-/// Why a request failed: untrusted, without TLS, or simply out of reach.
+/// Classifies a failed request as an untrusted certificate, missing TLS, a connection failure or an interrupted
+/// response.
 fn failure(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
     let host = authority(url);
     match tls_error(error) {
@@ -334,14 +338,14 @@ fn failure(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
     }
 }
 
-/// The error of TLS inside of another one.
+/// Finds the TLS error in an error's chain of causes.
 fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref::<rustls::Error>() {
             return Some(found);
         }
-        // What an io::Error wraps is not its source.
+        // `io::Error::source` skips the wrapped error, so inspect it directly.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         if let Some(found) = inner.and_then(|inner| tls_error(inner)) {
             return Some(found);
@@ -351,13 +355,13 @@ fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Erro
     None
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 fn reasons(error: &(dyn StdError + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     let mut next = Some(error);
     while let Some(error) = next {
         let text = error.to_string();
-        // Some say what their cause says.
+        // Some errors already include the message of their cause.
         if texts.last().is_none_or(|last| !last.contains(&text)) {
             texts.push(text);
         }

@@ -1,4 +1,4 @@
-//! Docker's `config.json` on disk, and the programs that keep credentials for it.
+//! Reads and writes Docker's `config.json`, and runs credential helpers.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use super::credentials::{Credentials, DockerConfig, Source, helper_input, key, parse_helper};
 use super::{Error, Result};
 
-/// Largest `config.json`, and largest answer of a helper.
+/// Maximum size of `config.json` and of a credential helper's output, in bytes.
 const FILE_MAX: u64 = 4 << 20;
 
 /// A user's credentials for all registries.
@@ -18,30 +18,30 @@ pub struct Logins {
     path: PathBuf,
 }
 
-/// What a logout did.
+/// The result of a logout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoggedOut {
-    /// The credentials are gone.
+    /// The credentials were removed.
     Removed,
-    /// There were none.
+    /// No credentials were stored.
     NotLoggedIn,
 }
 
 impl Logins {
-    /// Those of `config.json` in `dir`, which need not exist.
+    /// Creates a store for `config.json` in `dir`. The file does not have to exist.
     pub fn new(dir: &Path) -> Logins {
         Logins { path: dir.join("config.json") }
     }
 
-    /// The file.
+    /// Returns the path of `config.json`.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The credentials for the registry `domain`, if there are any.
+    /// Returns the credentials for the registry `domain`, if any.
     ///
     /// # Errors
-    /// [`Error::File`], [`Error::Helper`].
+    /// Returns [`Error::File`] or [`Error::Helper`].
     pub fn get(&self, domain: &str) -> Result<Option<Credentials>> {
         match self.read()?.find(domain) {
             Source::Nowhere => Ok(None),
@@ -50,10 +50,11 @@ impl Logins {
         }
     }
 
-    /// Keeps `credentials`; returns whether they are in the file, where whoever reads it can read them.
+    /// Stores `credentials`. Returns true if they were written unencrypted to the file, and false if a helper stored
+    /// them.
     ///
     /// # Errors
-    /// [`Error::File`], [`Error::Helper`].
+    /// Returns [`Error::File`] or [`Error::Helper`].
     pub fn set(&self, domain: &str, credentials: &Credentials) -> Result<bool> {
         let mut config = self.read()?;
         let helper = config.helper(domain);
@@ -68,10 +69,10 @@ impl Logins {
         Ok(helper.is_none())
     }
 
-    /// Forgets the credentials for `domain`.
+    /// Removes the credentials for `domain`.
     ///
     /// # Errors
-    /// [`Error::File`], [`Error::Helper`].
+    /// Returns [`Error::File`] or [`Error::Helper`].
     pub fn erase(&self, domain: &str) -> Result<LoggedOut> {
         let mut config = self.read()?;
         let helper = config.helper(domain);
@@ -82,7 +83,7 @@ impl Logins {
         }
         if let Some(program) = helper {
             match run(&program, "erase", key(domain)) {
-                // Somebody has removed them there.
+                // The credentials were already removed from the helper.
                 Err(error) if is_unknown(&error) => {}
                 done => drop(done?),
             }
@@ -107,7 +108,7 @@ impl Logins {
         DockerConfig::parse(&path, &bytes)
     }
 
-    /// Writes a new file and renames it over the old one, or over what a link of that name means.
+    /// Replaces the file atomically. If the path is a symlink, its target is replaced.
     fn write(&self, config: &DockerConfig) -> Result<()> {
         let failed =
             |error: io::Error| Error::File { path: self.path.display().to_string(), reason: error.to_string() };
@@ -134,7 +135,7 @@ fn ask(program: &str, domain: &str) -> Result<Option<Credentials>> {
         Ok(output) => {
             let failed = |reason| Error::Helper { program: name(program), reason };
             let credentials = parse_helper(&output).map_err(failed)?;
-            // Some helpers answer so when they know nobody.
+            // Some helpers return an empty username if they have no credentials.
             Ok(Some(credentials).filter(
                 |credentials| !matches!(credentials, Credentials::Password { username, .. } if username.is_empty()),
             ))
@@ -144,7 +145,7 @@ fn ask(program: &str, domain: &str) -> Result<Option<Credentials>> {
     }
 }
 
-/// Whether a helper says that it has no credentials of that name.
+/// Returns whether a helper reported that it has no credentials for the server.
 fn is_unknown(error: &Error) -> bool {
     matches!(error, Error::Helper { reason, .. } if reason.contains("credentials not found"))
 }
@@ -153,8 +154,8 @@ fn name(program: &str) -> String {
     format!("docker-credential-{program}")
 }
 
-/// Runs a helper (<https://github.com/docker/docker-credential-helpers>): it takes `input` and answers on standard output, also
-/// with what is wrong. Secrets go by pipe, never as arguments.
+/// Runs a credential helper (<https://github.com/docker/docker-credential-helpers>). The helper reads `input` from
+/// stdin and writes its result or error to stdout. Secrets are passed by pipe, never as arguments.
 fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Helper { program: name(program), reason };
     if program.contains('/') {
@@ -168,7 +169,7 @@ fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
         .spawn()
         .map_err(|error| failed(format!("it cannot be run: {error}")))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A helper that doesn't read its input says so by its end.
+        // If the helper does not read its input, its exit status reports the failure.
         let _ = stdin.write_all(input.as_bytes());
     }
     let mut output = Vec::new();

@@ -1,4 +1,4 @@
-//! Looking into registries without taking anything: one image, and which there are.
+//! Inspects remote images and searches registries, without pulling anything.
 
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
@@ -14,39 +14,33 @@ use crate::digest::Digest;
 use crate::manifest::{Index, Manifest, NESTING_LIMIT, Platform};
 use crate::reference::DEFAULT_DOMAIN;
 
-/// Where Docker's own registry is searched.
+/// Base URL for searching Docker Hub.
 const DOCKER: &str = "https://index.docker.io/";
 
-/// An image as its registry has it.
+/// The manifest and config of an image in a registry.
 #[derive(Clone, Debug)]
 pub struct RemoteImage {
-    /// Of what the name means, which may be an index.
+    /// The digest that the reference resolves to, which may be that of an index.
     pub digest: Digest,
-    /// The manifest of the platform.
+    /// The manifest for the requested platform.
     pub manifest: Document,
     /// The image's config.
     pub config: Vec<u8>,
 }
 
-/// A repository that was found.
+/// A repository in the search results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Found {
-    /// Its name.
     pub name: String,
-    /// What is said of it.
     pub description: String,
-    /// How many like it.
     pub star_count: u64,
-    /// Docker vouches for it.
+    /// Whether this is a Docker Official Image.
     pub is_official: bool,
 }
 
 impl Registries {
-    /// The image of a platform that `place` names; nothing is kept.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Fetches the manifest and config of the image `place` for `platform`, without storing them.
     pub async fn remote_image(&self, place: &Place, platform: &Platform) -> Result<RemoteImage> {
         let name = place.reference.clone().with_default_tag();
         let mut document = self.manifest(place).await?;
@@ -64,17 +58,18 @@ impl Registries {
         Ok(RemoteImage { digest, manifest: document, config })
     }
 
-    /// The repositories of `place`'s registry whose names hold the path that it names: as the registry searches, else by its list of all.
+    /// Searches the registry of `place` for repositories whose name contains its path. Uses the registry's search API,
+    /// or else its catalog.
     ///
     /// # Errors
-    /// In words for who asked; a registry that has neither says so.
+    /// Fails if a request fails or the registry supports neither API.
     pub async fn search(&self, place: &Place, limit: usize) -> Result<Vec<Found>> {
         #[derive(Deserialize)]
         struct Results {
             results: Vec<Found>,
         }
         let domain = place.reference.domain();
-        // A word alone is no official image, but a word.
+        // Parsing adds `library/` to a single word, but that prefix is not part of the search term.
         let term = place.reference.path();
         let term = if domain == DEFAULT_DOMAIN { term.strip_prefix("library/").unwrap_or(term) } else { term };
         let repository = self.single(place)?;
@@ -97,7 +92,7 @@ impl Registries {
         Ok(found.map(|name| Found { name: format!("{domain}/{name}"), ..Found::default() }).collect())
     }
 
-    /// What is at a URL that not every registry has.
+    /// Fetches an optional API endpoint. Returns `None` if the registry does not support it.
     async fn read(&self, url: &Url) -> Result<Option<Vec<u8>>> {
         let http = Http::new(self.settings.clone());
         let insecure = super::origin::may_be_insecure(url, &self.settings.insecure);
@@ -109,7 +104,7 @@ impl Registries {
                     .read(url, response.into_body(), ANSWER_MAX, &format!("the answer of {}", shown(url)))
                     .await
                     .map(Some),
-                // Who has no search answers so, each in another way.
+                // Registries without a search API respond with various 4xx statuses.
                 status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => Ok(None),
                 _ => Err(http.unexpected("GET", url, response).await),
             }

@@ -1,27 +1,28 @@
-//! Registries: pulling and pushing by the OCI distribution specification 1.1 and Docker's registry API (schema 2).
+//! Pulls and pushes images according to the OCI distribution specification 1.1 and Docker's registry API (schema 2).
 //!
-//! | module | | what it is |
+//! | module | kind | purpose |
 //! |---|---|---|
-//! | [`origin`] | pure | names to servers, mirrors, insecure ones, where redirects may lead |
-//! | [`challenge`], [`problem`], [`range`] | pure | `WWW-Authenticate`, error documents, `Content-Range` |
-//! | [`backoff`] | pure | when to try again |
+//! | [`origin`] | pure | registry hosts, mirrors, insecure registries, redirect policy |
+//! | [`challenge`], [`problem`], [`range`] | pure | `WWW-Authenticate`, error bodies, `Content-Range` |
+//! | [`backoff`] | pure | retry delays |
 //! | [`credentials`] | pure | Docker's `config.json` |
-//! | [`login`] | shell | the same on disk, and credential helpers |
-//! | `resolve`, `proxy`, `tls`, `http` | shell | names, ways, trust, requests with bounds on everything |
-//! | `auth`, `client` | shell | tokens; manifests, blobs, tags, uploads of one repository |
-//! | [`artifact`] | shell | documents that are no image's |
-//! | `download` | shell | other files of the web |
-//! | `look` | shell | one image without taking it, and which there are |
-//! | `copy` | shell | images between registries, nodes, directories and archives, not unpacked |
-//! | `rest`, `upload` | shell | blobs that go on where the connection broke |
-//! | `transfer`, `shares`, `choose`, `pull`, `push` | shell | layers that several pulls share, or several nodes give; whole images |
-//! | `peers` | shell | the same from other nodes of the cluster |
-//! | `search` | pure | which nodes to ask after others have failed |
-//! | `throughput` | shell | the minimum transfer rate for another node |
-//! | [`serve`] | shell | the other side: what a node gives to others |
+//! | [`login`] | I/O | `config.json` on disk, and credential helpers |
+//! | [`resolve`], `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
+//! | `auth`, `client` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
+//! | [`artifact`] | I/O | OCI artifacts |
+//! | `download` | I/O | plain HTTP downloads |
+//! | [`look`] | I/O | inspecting an image without pulling it, and search |
+//! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
+//! | [`rest`], `upload` | I/O | resuming interrupted downloads and uploads |
+//! | `transfer`, [`shares`] | I/O | layer downloads shared by several pulls, or spread over several nodes |
+//! | [`choose`], `pull`, `push` | I/O | platform selection; pulling and pushing complete images |
+//! | `peers` | I/O | pulling from other nodes of the cluster |
+//! | `search` | pure | which nodes to try after others have failed |
+//! | `throughput` | I/O | the minimum transfer rate for another node |
+//! | [`serve`] | I/O | the server side of the registry API |
 //!
-//! The daemon asks registries; who one is there comes with each request from the command, which reads the user's
-//! `config.json`. Nothing here keeps a secret.
+//! The daemon sends the registry requests. The CLI reads the user's `config.json` and passes the credentials with each
+//! call; the daemon's client does not store them.
 
 pub mod artifact;
 mod auth;
@@ -83,43 +84,43 @@ use crate::digest::Digest;
 use crate::manifest::{Manifest, Platform, platforms};
 use crate::reference::Reference;
 
-/// How many layers are downloaded at once, over all pulls: Docker's default.
+/// Maximum number of concurrent layer downloads across all pulls (Docker's default).
 const DOWNLOADS: usize = 3;
-/// How many layers are uploaded at once, over all pushes: Docker's default.
+/// Maximum number of concurrent layer uploads across all pushes (Docker's default).
 const UPLOADS: usize = 5;
 
-/// What the daemon was told of registries.
+/// The daemon's registry configuration.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Asked first for images of Docker's own registry.
+    /// Mirrors that are tried first for Docker Hub images.
     pub mirrors: Vec<Url>,
-    /// May answer without TLS, besides the loopback.
+    /// Registries that may be used without TLS, in addition to loopback addresses.
     pub insecure: Vec<Insecure>,
-    /// Directories like `/etc/docker/certs.d`; the first that knows a host counts.
+    /// Certificate directories such as `/etc/docker/certs.d`. The first directory with an entry for the host is used.
     pub certificates: Vec<PathBuf>,
-    /// How long a registry may be silent.
+    /// How long to wait for data from a registry.
     pub patience: Duration,
-    /// The proxies on the way to registries.
+    /// The HTTP proxies for registry requests.
     pub proxies: Proxies,
 }
 
-/// The registries, as a node works with them.
+/// A node's client for all registries.
 pub struct Registries {
     settings: Arc<Settings>,
-    /// What leads to a node that has the images of the cluster's own registry.
+    /// Connects to a node that has the images of the cluster registry.
     cluster: Option<Way>,
     transfers: transfer::Transfers,
     uploads: Semaphore,
 }
 
-/// What a name means.
+/// The result of resolving an image reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// Of the manifest or index.
+    /// Digest of the manifest or index.
     pub digest: Digest,
-    /// The image's id; nothing for an index, which may be of several images, and where it is not known.
+    /// The image ID. `None` if it is unknown, or for an index, which may list several images.
     pub image: Option<Digest>,
-    /// What it runs on; empty: not known.
+    /// The supported platforms. Empty if unknown.
     pub platforms: Vec<Platform>,
 }
 
@@ -130,7 +131,6 @@ impl From<Digest> for Resolved {
 }
 
 impl Registries {
-    /// Registries under these settings.
     pub fn new(settings: Settings) -> Registries {
         Registries {
             settings: Arc::new(settings),
@@ -140,21 +140,21 @@ impl Registries {
         }
     }
 
-    /// The same, with names of the cluster's own registry looked up at the node to which `way` leads.
+    /// Routes requests for the cluster registry to the node that `way` connects to.
     #[must_use]
     pub fn with_cluster(self, way: Way) -> Registries {
         Registries { cluster: Some(way), ..self }
     }
 
-    /// What it was told.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Asks the registry `domain` whether it takes `credentials`; a token that it gave instead of the password comes back.
+    /// Logs in to the registry `domain`. Returns an identity token to store instead of the password, if the registry
+    /// issued one.
     ///
     /// # Errors
-    /// [`Error::Login`] if it doesn't, and whatever kept it from answering.
+    /// Returns [`Error::Login`] if the credentials are rejected, or the error of the request.
     pub async fn login(&self, domain: &str, credentials: Credentials) -> Result<Option<String>> {
         let http = http::Http::new(Arc::clone(&self.settings));
         let endpoint = origin::endpoints(domain, &[], &self.settings.insecure)?.pop();
@@ -163,10 +163,7 @@ impl Registries {
         client::login(&http, &endpoint, credentials).await
     }
 
-    /// What the registry has under `reference` now; without tag and digest, its tag is `latest`. Nothing is pulled.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Resolves `reference` at its registry without pulling the image. The default tag is `latest`.
     pub async fn resolve(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
         let name = reference.clone().with_default_tag();
         let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
@@ -187,7 +184,7 @@ impl Registries {
         Err(Error::Thread("looking for a registry"))
     }
 
-    /// A client of `reference`'s repository at each of its endpoints, mirrors first.
+    /// Returns a client for the repository of `reference` at each of its endpoints, mirrors first.
     fn repositories(
         &self,
         reference: &Reference,

@@ -1,4 +1,4 @@
-//! Where a registry answers: hosts, schemes, which may be insecure, where redirects may lead. Pure.
+//! Registry endpoints: hosts, schemes, insecure registries and the redirect policy. Pure.
 
 use std::net::IpAddr;
 
@@ -7,26 +7,26 @@ use url::{Host, Url};
 use super::{Error, Result};
 use crate::reference::{DEFAULT_DOMAIN, Reference};
 
-/// The host behind the name `docker.io`.
+/// The actual host of `docker.io`.
 const DEFAULT_HOST: &str = "registry-1.docker.io";
 
-/// A server that has a repository.
+/// A registry or mirror that serves a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// `https://host[:port]/`; a mirror may have a path.
+    /// The base URL, `https://host[:port]/`. A mirror may also have a path.
     pub base: Url,
-    /// Whether it may answer without TLS, and with a certificate that nobody vouches for.
+    /// Whether plain HTTP and untrusted certificates are allowed.
     pub insecure: bool,
-    /// Whether it stands in for another registry: no credentials for it then.
+    /// Whether this is a mirror of another registry. Mirrors receive no credentials.
     pub mirror: bool,
 }
 
-/// Registries that may be insecure, as `--insecure-registry` names them.
+/// A value of `--insecure-registry`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Insecure {
     /// `host` or `host:port`.
     Host(String),
-    /// All addresses with this prefix.
+    /// All addresses in this CIDR range.
     Network(IpAddr, u8),
 }
 
@@ -40,10 +40,10 @@ impl std::fmt::Display for Insecure {
 }
 
 impl Insecure {
-    /// Reads `host[:port]` or `ADDRESS/PREFIX`.
+    /// Parses `host[:port]` or `ADDRESS/PREFIX`.
     ///
     /// # Errors
-    /// [`Error::Setting`].
+    /// Returns [`Error::Setting`] if `text` is neither.
     pub fn parse(text: &str) -> Result<Insecure> {
         let invalid = |reason| Error::Setting { text: text.to_owned(), reason };
         if let Some((address, prefix)) = text.split_once('/') {
@@ -69,10 +69,10 @@ impl Insecure {
     }
 }
 
-/// Reads the URL of a mirror.
+/// Parses the URL of a mirror.
 ///
 /// # Errors
-/// [`Error::Setting`] unless it is http or https, without credentials and query.
+/// Returns [`Error::Setting`] unless it is an HTTP or HTTPS URL without credentials, query or fragment.
 pub fn mirror(text: &str) -> Result<Url> {
     let invalid = |reason| Error::Setting { text: text.to_owned(), reason };
     let mut url = url(text).ok_or_else(|| invalid("a mirror is an http:// or https:// URL"))?;
@@ -85,10 +85,10 @@ pub fn mirror(text: &str) -> Result<Url> {
     Ok(url)
 }
 
-/// The servers to ask for `reference`, in order: for Docker's own registry its mirrors first.
+/// Returns the endpoints to try for the registry `domain`, in order. For Docker Hub, the mirrors come first.
 ///
 /// # Errors
-/// [`Error::Setting`] if the registry's name is no host.
+/// Returns [`Error::Setting`] if `domain` is not a valid host.
 pub fn endpoints(domain: &str, mirrors: &[Url], insecure: &[Insecure]) -> Result<Vec<Endpoint>> {
     let mut found = Vec::new();
     if domain == DEFAULT_DOMAIN {
@@ -103,12 +103,13 @@ pub fn endpoints(domain: &str, mirrors: &[Url], insecure: &[Insecure]) -> Result
     Ok(found)
 }
 
-/// An http or https URL with a host.
+/// Parses an HTTP or HTTPS URL that has a host.
 fn url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host())
 }
 
-/// Whether `url` may be asked without TLS: the loopback, as in Docker, and what was said to be insecure.
+/// Returns whether `url` may be used without TLS. This applies to configured insecure registries and, as in Docker, to
+/// loopback addresses.
 pub fn may_be_insecure(url: &Url, insecure: &[Insecure]) -> bool {
     is_loopback(url) || insecure.iter().any(|insecure| insecure.covers(url))
 }
@@ -117,7 +118,7 @@ fn is_loopback(url: &Url) -> bool {
     url.host_str() == Some("localhost") || address(url).is_some_and(|ip| ip.is_loopback())
 }
 
-/// The address that a URL has for a host, if it has none by name.
+/// Returns the IP address of a URL's host, or `None` if the host is a name.
 pub fn address(url: &Url) -> Option<IpAddr> {
     match url.host()? {
         Host::Ipv4(ip) => Some(ip.into()),
@@ -135,7 +136,7 @@ fn within(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
     ip.is_ipv4() == network.is_ipv4() && bits(ip) & mask == bits(network) & mask
 }
 
-/// `host[:port]`, the port only where it isn't the scheme's own.
+/// Returns `host[:port]`, omitting the scheme's default port.
 pub fn authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
@@ -153,34 +154,34 @@ pub fn shown(url: &Url) -> String {
     url.to_string()
 }
 
-/// The URL of something of a repository: `v2/<path>/<rest>`.
+/// Returns the URL of a resource in a repository, `v2/<path>/<rest>`.
 ///
 /// # Errors
-/// [`Error::Setting`], which no parsed reference causes.
+/// The signature allows [`Error::Setting`], but a parsed reference never causes it.
 pub fn resource(base: &Url, reference: &Reference, rest: &str) -> Result<Url> {
     join(base, &format!("v2/{}/{rest}", reference.path()))
 }
 
-/// `path` below `base`.
+/// Joins `path` to `base`.
 ///
 /// # Errors
-/// [`Error::Setting`], which no path of this crate causes.
+/// The signature allows [`Error::Setting`], but the paths that this crate builds never cause it.
 pub fn join(base: &Url, path: &str) -> Result<Url> {
     base.join(path).map_err(|_| Error::Setting { text: path.to_owned(), reason: "it makes no URL" })
 }
 
-/// Where a redirect leads.
+/// The target of a redirect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
     pub url: Url,
-    /// Whether credentials may go along: only to the same scheme, host and port.
+    /// Whether the target has the same scheme, host and port. Credentials are forwarded only in that case.
     pub same_origin: bool,
 }
 
-/// Follows `location` from `from`.
+/// Resolves the redirect `location` relative to `from`.
 ///
 /// # Errors
-/// Why not: it is no URL, of another scheme, or gives TLS up where that isn't allowed.
+/// Fails if the location is not an HTTP or HTTPS URL, or if it downgrades from HTTPS to HTTP and `insecure` is not set.
 pub fn redirect(from: &Url, location: &str, insecure: bool) -> Result<Redirect, &'static str> {
     let to = from.join(location).map_err(|_| "its Location is no URL")?;
     if !matches!(to.scheme(), "http" | "https") || !to.has_host() {
@@ -267,7 +268,7 @@ mod tests {
             text in "([a-z]{1,8}(\\.[a-z]{1,3})?(:[0-9]{1,4})?/)?[a-z0-9]{1,6}([._-][a-z0-9]{1,4}){0,2}(/[a-z0-9]{1,5}){0,2}"
         ) {
             let Ok(reference) = text.parse::<Reference>() else { return Ok(()) };
-            // Names such as 260.0 look like hosts and are none.
+            // Names such as 260.0 pass the reference grammar but are not valid URL hosts.
             let Ok(mut endpoints) = endpoints(reference.domain(), &[], &[]) else { return Ok(()) };
             let base = endpoints.remove(0).base;
             let url = resource(&base, &reference, "tags/list").unwrap();

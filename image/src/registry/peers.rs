@@ -1,5 +1,5 @@
-//! Images from other nodes of the cluster: who has one, and bringing it from several of them. A registry is asked only when no node
-//! has it.
+//! Peer-to-peer image distribution: finds the cluster nodes that have an image and downloads it from several of them.
+//! The registry is used only if no node can supply the image.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,37 +24,34 @@ use crate::reference::{CLUSTER_DOMAIN, Reference};
 use crate::snapshot::Unpacker;
 use crate::store::{Known, Lease, Store};
 
-/// How many nodes are asked at once.
+/// Maximum number of nodes queried concurrently.
 const AT_ONCE: usize = 16;
-/// How many nodes an image comes from.
+/// Maximum number of nodes that one image is downloaded from.
 const SOURCES: usize = 4;
-/// How many nodes are asked for what they have of an image that they may be bringing, too.
+/// Maximum number of nodes to request partial content from while they may be pulling the same image.
 const AHEAD: usize = 3;
-/// How long a node may take to say whether it has an image.
+/// Timeout for a node to report whether it has an image.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long others are waited for once one has it.
+/// How long to wait for further nodes after one has reported that it has the image.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// Another node of the cluster.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Where it answers.
     pub address: SocketAddr,
-    /// How it is spoken to: what proves that it is that node, and who one is.
+    /// The mutual TLS config, which verifies that node's identity and presents this node's certificate.
     pub config: Arc<ClientConfig>,
-    /// It comes before this node in an order that all nodes know. Of several that bring an image at once each takes from those before it
-    /// what they have already, so that none waits for one that waits for it.
+    /// Whether the peer precedes this node in an order that all nodes agree on. When several nodes pull an image
+    /// concurrently, each fetches partial content only from nodes before it, so they cannot deadlock.
     pub is_ahead: bool,
-    /// Whether it is at a manager's address. This only orders the sources of a download; it grants no trust.
+    /// Whether the peer has a manager's address. This only orders the sources of a download; it grants no trust.
     pub is_manager: bool,
 }
 
 impl Registries {
-    /// Brings an image into `store` as [`pull`](Self::pull) does: one that is asked for by its digest from those of `peers` that
-    /// have it; else, or if they fail, from its registry.
-    ///
-    /// # Errors
-    /// In words for who asked; the store's names are as before then.
+    /// Fetches an image into `store`, like [`pull`](Self::pull). An image requested by digest is downloaded from the
+    /// `peers` that have it. Otherwise, or if they fail, it is pulled from its registry. On failure, the store's tags
+    /// are unchanged.
     pub async fn fetch(
         &self,
         store: &Arc<Store>,
@@ -92,11 +89,8 @@ impl Registries {
         }
     }
 
-    /// Brings all that `name`, which has a digest, means, for every platform and not unpacked, from those of `peers` that have all of it. It
-    /// stays as long as the leases do.
-    ///
-    /// # Errors
-    /// In words for who asked.
+    /// Fetches the content of all platforms of `name`, which must have a digest, from the `peers` that have all of it.
+    /// Nothing is unpacked. The content is retained as long as the returned leases are held.
     pub async fn gather(&self, store: &Arc<Store>, name: &Reference, peers: &[Peer]) -> Result<Vec<Lease>> {
         let top = name.digest().ok_or(Error::Thread("looking for a digest"))?;
         let (mut search, mut failed) = (Search::default(), Error::Thread("looking for a node"));
@@ -119,7 +113,8 @@ impl Registries {
         }
     }
 
-    /// Pulls from `sources` together, then from each alone. Returns whether that succeeded; failures are logged.
+    /// Pulls from all `sources` together, then from each separately. Returns whether a pull succeeded; failures are
+    /// logged.
     pub(super) async fn fetch_from_nodes(
         &self,
         (sources, ahead): (&[Arc<Repository>], &[Arc<Repository>]),
@@ -128,7 +123,8 @@ impl Registries {
         request: &PullRequest,
         reporter: &Reporter,
     ) -> bool {
-        // The digest of a layer that came in shares does not say whose were wrong: after all together each is asked alone.
+        // A digest mismatch on a layer assembled from several nodes does not identify the faulty node, so retry each
+        // separately.
         let mut tries = Vec::new();
         if !sources.is_empty() && sources.len() + ahead.len() > 1 {
             tries.push((sources, ahead));
@@ -165,20 +161,20 @@ impl Registries {
         }
     }
 
-    /// Asks `managers` what the tag of `name` means. An image that was built, loaded or copied there wins over one that was
-    /// pulled, and then the newest wins.
+    /// Resolves the tag of `name` on `managers`. An image that was built, loaded or copied there wins over a pulled
+    /// image; after that, the newest wins.
     ///
     /// The responses cannot be verified, so each [`Peer::config`] must require a manager's certificate.
     pub async fn known_to(&self, name: &Reference, managers: &[Peer]) -> Option<Known> {
         let answers = self.ask_all(name, name.tag()?, None, managers.iter(), None);
         let answers = answers.filter_map(|answer| std::future::ready(answer.ok().flatten()));
         let known: Vec<Known> = answers.map(|(_, known)| known).collect().await;
-        // The managers have taken over what they have of the cluster's own registry.
+        // Images of the cluster registry are replicated between managers, so how a manager obtained one is irrelevant.
         let is_own = |known: &Known| !known.pulled && name.domain() != CLUSTER_DOMAIN;
         known.into_iter().max_by_key(|known| (is_own(known), known.named_at, known.digest))
     }
 
-    /// The id of the image whose manifest `name`, which has a digest, is on other nodes.
+    /// Returns the image ID for `name`, which must have a digest, by fetching its manifest from other nodes.
     pub async fn image_on(&self, name: &Reference, peers: &[Peer]) -> Option<Digest> {
         let wanted = name.digest()?.to_string();
         for holder in self.asked(name, peers, &Platform::host().to_string(), &Search::default()).await.0 {
@@ -189,7 +185,8 @@ impl Registries {
         None
     }
 
-    /// Has each of `peers`, who are managers, give `name`, which has a tag, this meaning; others of the cluster have the image.
+    /// Replicates the record for the tag of `name` to the managers `peers`, and returns each manager's result. They
+    /// fetch the image from other nodes.
     pub async fn hand_over(
         &self,
         name: &Reference,
@@ -207,10 +204,10 @@ impl Registries {
         futures::future::join_all(handing).await
     }
 
-    /// What names of the cluster's own registry mean to those of `peers`, who are managers, that say so.
+    /// Fetches the cluster registry's tag records from the managers `peers`. Managers that do not respond are skipped.
     pub async fn published_by(&self, peers: &[Peer]) -> Vec<Published> {
         let asking = peers.iter().map(|peer| async move {
-            // The list is of all names, whichever one asks with.
+            // The response lists all tags, so the repository name is arbitrary.
             let repository = self.repository(peer, &format!("{CLUSTER_DOMAIN}/all").parse().ok()?, None)?;
             let heard = tokio::time::timeout(PATIENCE, repository.published()).await.ok()?;
             let silent = |error: &Error| tracing::info!(address = %peer.address, %error, "a manager does not tell of its images");
@@ -225,7 +222,8 @@ impl Registries {
         Some(Repository::of_node(Arc::new(http), base, name.clone()))
     }
 
-    /// The nodes that have the image of this digest for a platform, or [`EVERY`], in the order in which they answered; and who did not say.
+    /// Finds the nodes that have the image with this digest for `platform`, which may be [`EVERY`]. Returns them in the
+    /// order of their responses, and the addresses of the nodes that did not respond.
     pub(super) async fn asked(
         &self,
         name: &Reference,
@@ -269,17 +267,19 @@ impl Registries {
     }
 }
 
-/// A node that has an image.
+/// A node that has an image, and what it reported about the image.
 type Holder = (Arc<Repository>, Known);
 
-/// The node there did not say whether it has an image.
+/// The address of a node that failed to report whether it has an image.
 struct Silent(SocketAddr);
 
-/// Who has an image, if it is the node that was asked.
+/// The result of asking a node for an image. `Ok(None)` means that the node does not have it.
 type Answer = Result<Option<Holder>, Silent>;
 
-/// The nodes that may be bringing an image too, the nearest one first. Left aside are those who are silent, as they would be waited for with
-/// every layer, and those who have all of it: whoever comes next to them would take it from there, though the node before could pass it on.
+/// Returns the preceding nodes that may be pulling the same image, nearest first.
+///
+/// `aside` excludes two groups. Unresponsive nodes would delay every layer. Nodes with the complete image are excluded
+/// so that their neighbors fetch from a node that is still pulling, and can pass the data on.
 fn ahead<'p>(peers: &'p [Peer], aside: &[SocketAddr]) -> impl Iterator<Item = &'p Peer> {
     peers.iter().rev().filter(move |peer| peer.is_ahead && !aside.contains(&peer.address)).take(AHEAD)
 }
@@ -302,10 +302,10 @@ async fn ask(repository: Repository, address: SocketAddr, wanted: String, platfo
 }
 
 fn nowhere(name: &Reference, nodes: usize, error: &Error) -> Error {
-    // Tasks have nobody's login.
+    // Tasks run without the user's registry credentials.
     let is_denied = matches!(error, Error::PullDenied { .. });
     let hint = if is_denied { "; after a login, declare the service with --with-registry-auth" } else { "" };
-    // The image is named already.
+    // Unwrap the error, because the outer message already names the image.
     let error: &Error = match error {
         Error::Pull { error, .. } => error,
         other => other,
@@ -322,7 +322,7 @@ mod tests {
     fn nodes_that_bring_an_image_pass_it_on_and_leave_alone_who_has_it() {
         let config = Arc::new(tls::config("node", true, &[]).unwrap());
         let address = |number: u8| SocketAddr::from(([10, 77, 0, number], 2377));
-        // As the fifth of six sees them: behind it, and then from the first on.
+        // The peer list of node 5 of 6: the nodes after it, then those from node 1 onwards.
         let peers = [6, 1, 2, 3, 4].map(|number| {
             let (config, is_ahead) = (Arc::clone(&config), number < 5);
             Peer { address: address(number), config, is_ahead, is_manager: false }

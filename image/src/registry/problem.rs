@@ -1,15 +1,15 @@
-//! What a registry says when it refuses: the error document of the distribution specification. Pure.
+//! Parses registry error responses, as defined by the distribution specification. Pure.
 
 use serde::Deserialize;
 
-/// Most characters of a message that are shown.
+/// Maximum number of characters shown from an error message.
 const MESSAGE_MAX: usize = 500;
 
 #[derive(Deserialize)]
 struct Document {
     #[serde(default)]
     errors: Vec<Entry>,
-    /// Token servers have one of these instead.
+    /// Token servers return one of these fields instead of `errors`.
     #[serde(alias = "details", alias = "detail", alias = "error_description")]
     message: Option<String>,
 }
@@ -22,7 +22,8 @@ struct Entry {
     message: String,
 }
 
-/// What a body of an error says, in one line that is safe to print; empty if it says nothing.
+/// Returns the message in an error response body as one line that is safe to print. The result is empty if the body has
+/// no message.
 pub fn message(body: &[u8]) -> String {
     let text = match serde_json::from_slice::<Document>(body) {
         Ok(document) => {
@@ -33,7 +34,7 @@ pub fn message(body: &[u8]) -> String {
             };
             document.errors.iter().map(entry).chain(document.message).collect::<Vec<_>>().join("; ")
         }
-        // Proxies answer in forms of their own.
+        // Proxies return errors in other formats.
         Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
     };
     let line = text.chars().map(|c| if c.is_control() { ' ' } else { c });

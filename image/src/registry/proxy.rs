@@ -1,6 +1,8 @@
-//! Proxies on the way to registries, by the variables that everybody has: HTTP_PROXY, HTTPS_PROXY, NO_PROXY and their
-//! lower-case forms. A registry with TLS is reached through a tunnel (CONNECT), one without by the proxy's own requests. A node may have a way
-//! of its own.
+//! HTTP proxies for registry requests, configured by `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` and their lower-case
+//! forms.
+//!
+//! HTTPS registries are reached through a CONNECT tunnel, and plain HTTP requests are forwarded by the proxy.
+//! Connections to another node may use a cluster tunnel instead.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -24,18 +26,18 @@ use url::Url;
 
 use super::resolve::Names;
 
-/// Which proxy leads where.
+/// The rules that select a proxy for a URL.
 #[derive(Clone, Default)]
 pub struct Proxies(Option<Arc<Matcher>>);
 
-/// Nothing of it: a proxy's URL may hold a password.
+/// Omits the details, because a proxy URL may contain a password.
 impl fmt::Debug for Proxies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Proxies(environment)" } else { "Proxies(none)" })
     }
 }
 
-/// What a variable of proxies, in capitals or not, says in this process's environment, with marks for a name and a password.
+/// Returns the value of a proxy environment variable, in upper or lower case, with the username and password masked.
 pub fn proxy_shown(variable: &str) -> String {
     let value = [variable.to_owned(), variable.to_lowercase()].into_iter().find_map(|name| std::env::var(name).ok());
     masked(&value.unwrap_or_default())
@@ -52,12 +54,12 @@ fn masked(text: &str) -> String {
 }
 
 impl Proxies {
-    /// Those of this process's environment.
+    /// Reads the proxy settings from this process's environment.
     pub fn from_environment() -> Self {
         Self(Some(Arc::new(Matcher::from_env())))
     }
 
-    /// The proxy on the way to `uri`. This machine is never reached through one.
+    /// Returns the proxy for `uri`. Loopback hosts never use a proxy.
     fn to(&self, uri: &Uri) -> Option<Intercept> {
         let host = uri.host()?.trim_start_matches('[').trim_end_matches(']');
         let is_own = host == "localhost"
@@ -66,37 +68,37 @@ impl Proxies {
         self.0.as_ref().filter(|_| !is_own)?.intercept(uri)
     }
 
-    /// Whether a proxy is on the way to `url`, which then knows what its host's name means.
+    /// Returns whether requests to `url` go through a proxy, which then resolves the host name.
     pub fn lead_to(&self, url: &Url) -> bool {
         url.as_str().parse().is_ok_and(|uri| self.to(&uri).is_some())
     }
 
-    /// What a request that the proxy makes itself must show it.
+    /// Returns the `Proxy-Authorization` value for a plain HTTP request that the proxy forwards.
     pub fn authorization(&self, uri: &Uri) -> Option<HeaderValue> {
         let plain = uri.scheme_str() == Some("http");
         self.to(uri).filter(|_| plain)?.basic_auth().cloned()
     }
 }
 
-/// Opens connections to a node that is reached through others.
+/// Opens connections to a node through a tunnel via other nodes.
 pub type Way = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>;
 
-/// Makes connections, through a proxy where there is one.
+/// Opens connections, through a proxy if one applies.
 #[derive(Clone)]
 pub struct Connector {
     pub proxies: Proxies,
     pub tcp: HttpConnector<Names>,
-    /// Where all of them go instead.
+    /// If set, all connections use this dialer instead of TCP.
     pub way: Option<Way>,
 }
 
-/// A connection to a server, or to a proxy that stands for it.
+/// A connection to a server or to its proxy.
 pub struct Stream {
     inner: TokioIo<Box<dyn Wire>>,
     by_proxy: bool,
 }
 
-/// What can be spoken over.
+/// A bidirectional byte stream.
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}

@@ -1,5 +1,5 @@
-//! Pulling an image: its manifest for one platform, its layers in parallel, each unpacked as soon as those below are, and only when all
-//! is here, its name.
+//! Pulls an image. Fetches the manifest for one platform, downloads the layers in parallel, and unpacks each layer as
+//! soon as the layers below it are ready. The image is tagged only when it is complete.
 
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
@@ -17,27 +17,26 @@ use crate::reference::Reference;
 use crate::snapshot::Unpacker;
 use crate::store::{Image, Pulled, Store};
 
-/// What to pull.
+/// The parameters of a pull.
 #[derive(Clone, Debug)]
 pub struct PullRequest {
-    /// Without tag and digest, its tag is `latest`.
+    /// The image to pull. The default tag is `latest`.
     pub reference: Reference,
-    /// Every tag of the repository instead.
+    /// Whether to pull every tag of the repository.
     pub all_tags: bool,
-    /// What the image is to run on.
+    /// The platform to pull the image for.
     pub platform: Platform,
-    /// Who one is.
     pub credentials: Option<Credentials>,
-    /// Seconds since the epoch.
+    /// The current time, in seconds since the Unix epoch.
     pub now: i64,
 }
 
-/// What a pull works with.
+/// The state of one pull.
 struct Pull<'a> {
     registries: &'a Registries,
-    /// Who has the image; the first is asked for its documents.
+    /// The repositories that have the image. The manifest and config are fetched from the first.
     sources: &'a [Arc<Repository>],
-    /// Nodes that may be bringing it, too.
+    /// Nodes that may be pulling the same image concurrently.
     ahead: &'a [Arc<Repository>],
     repository: &'a Arc<Repository>,
     store: &'a Arc<Store>,
@@ -47,11 +46,11 @@ struct Pull<'a> {
 }
 
 impl Registries {
-    /// Pulls into `store`, unpacks, and tells `reporter`. Whoever drops the future stops the pull, but for layers that
-    /// others wait for; what it has brought so far goes with the next collection.
+    /// Pulls an image into `store`, unpacks it, and sends progress to `reporter`. On failure, the store's tags are
+    /// unchanged.
     ///
-    /// # Errors
-    /// In words for who asked; the store's names are as before then.
+    /// Dropping the future cancels the pull, except for layers that other pulls are waiting for. The next garbage
+    /// collection removes the content downloaded so far.
     pub async fn pull(
         &self,
         store: &Arc<Store>,
@@ -62,7 +61,8 @@ impl Registries {
         self.pull_behind(&[], store, unpacker, request, reporter).await
     }
 
-    /// The same, where nodes `ahead` may be bringing it too, and give what they have.
+    /// Pulls from the registry, but also fetches partial content from the nodes `ahead`, which may be pulling the same
+    /// image.
     pub(super) async fn pull_behind(
         &self,
         ahead: &[Arc<Repository>],
@@ -79,7 +79,7 @@ impl Registries {
         for name in names {
             let mut rest = repositories.iter();
             loop {
-                // The registry itself is always the last.
+                // The registry itself is always the last endpoint.
                 let Some(repository) = rest.next() else { return Err(Error::Thread("looking for a registry")) };
                 let (sources, request) = (std::slice::from_ref(repository), &request);
                 let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
@@ -95,7 +95,7 @@ impl Registries {
         Ok(())
     }
 
-    /// The same from nodes that all have the image: layers come from several of them.
+    /// Pulls from nodes that all have the image, spreading the layer downloads across them.
     pub(super) async fn pull_from(
         &self,
         sources: &[Arc<Repository>],
@@ -127,7 +127,7 @@ impl Pull<'_> {
         self.reporter.tell(Event::From(self.sources.iter().map(|source| source.host()).collect())).await;
         let top = self.repository.manifest(&wanted).await?;
         let digest = top.descriptor.digest;
-        // Other nodes, of other architectures too, ask for what the name means.
+        // Store the top-level document, because other nodes, including those of other architectures, request it.
         let (keeper, bytes) = (Arc::clone(self.store), top.bytes.clone());
         let _top = blocking("keeping a manifest", move || {
             let lease = keeper.lease([digest]);
@@ -141,7 +141,7 @@ impl Pull<'_> {
         let id = manifest.config.digest;
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         let held = layers.chain([document.descriptor.digest, id]).chain(chain_ids(&config.rootfs.diff_ids));
-        // From here to the end nothing of the image is collected, neither what was here nor what comes.
+        // The lease protects both existing and new content of the image from garbage collection until the pull ends.
         let store = Arc::clone(self.store);
         let held: Vec<Digest> = held.collect();
         let _lease = blocking("leasing", move || Ok(store.lease(held))).await?;
@@ -152,14 +152,14 @@ impl Pull<'_> {
         Ok(())
     }
 
-    /// Brings and unpacks the layers that aren't here; returns the uncompressed bytes of each.
+    /// Downloads and unpacks the missing layers. Returns the uncompressed size of each layer.
     async fn layers(&self, image: &Image) -> Result<Vec<u64>> {
         let (store, unpacker, layers) = (Arc::clone(self.store), self.unpacker.clone(), &image.manifest.layers);
         if let Some(sizes) = store.sizes_of(&image.id) {
             for layer in layers {
                 self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
             }
-            // As it is here: it may have come with other blobs.
+            // Use the stored image, whose layer blobs may differ from those in this manifest.
             let id = image.id.to_string();
             blocking("unpacking an image", move || Ok(store.prepare(&store.get(&id)?, &unpacker)?)).await?;
             return Ok(sizes);
@@ -172,7 +172,7 @@ impl Pull<'_> {
             let fetches = layers.iter().enumerate().map(|(index, layer)| self.layer(index, layer));
             let mut fetches: FuturesOrdered<_> = fetches.collect();
             while let Some(is_new) = fetches.try_next().await? {
-                // Why nobody unpacks any more is told below.
+                // The send fails if unpacking has stopped. That error is reported below.
                 let _ = arrive.send(is_new);
             }
             Ok::<_, Error>(())
@@ -184,21 +184,22 @@ impl Pull<'_> {
             biased;
             sizes = &mut unpacking => sizes,
             fetched = fetching => {
-                // Also after a failure: what it leaves is there for the next collection to find.
+                // Wait for the unpacker even after a failure, so that the next garbage collection sees everything it
+                // wrote.
                 let sizes = unpacking.await;
                 fetched.and(sizes)
             }
         }
     }
 
-    /// Brings the blob of a layer; whether it had to.
+    /// Downloads the blob of a layer unless it is already stored. Returns whether it was downloaded.
     async fn layer(&self, index: usize, layer: &Descriptor) -> Result<bool> {
         let (store, blob) = (Arc::clone(self.store), layer.clone());
         if blocking("looking for a layer", move || Ok(store.has_layer(&blob))).await? {
             self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
             return Ok(false);
         }
-        // Each layer begins at another of those who have it.
+        // Start each layer at a different source to spread the load.
         let mut sources = Sources { whole: self.sources.to_vec(), ahead: self.ahead.to_vec() };
         sources.whole.rotate_left(index % self.sources.len().max(1));
         self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
@@ -206,7 +207,7 @@ impl Pull<'_> {
         Ok(true)
     }
 
-    /// Names the image.
+    /// Stores the manifest and config, and tags the image.
     async fn finish(
         &self,
         name: &Reference,
@@ -228,7 +229,8 @@ impl Pull<'_> {
     }
 }
 
-/// Unpacks each layer when `arrivals` says that its blob is here, and whether it is new; returns the uncompressed bytes of each.
+/// Unpacks each layer once `arrivals` signals that its blob is stored. The signal's value is true for a newly
+/// downloaded blob. Returns the uncompressed size of each layer.
 fn unpack(
     store: &Store,
     image: &Image,
@@ -248,7 +250,7 @@ fn unpack(
     image.manifest.layers.iter().map(unpack).collect()
 }
 
-/// Runs what waits for the disk on a thread that may wait.
+/// Runs disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,

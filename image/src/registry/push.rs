@@ -1,4 +1,4 @@
-//! Pushing an image: the blobs that its registry lacks in parallel, then its manifest.
+//! Image push: uploads the blobs that the registry is missing in parallel, then the manifest.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -22,33 +22,34 @@ use crate::manifest::{Descriptor, Index, MEDIA_INDEX, Platform};
 use crate::reference::Reference;
 use crate::store::{Lease, Part, Store};
 
-/// Bytes of a piece of a body.
+/// Size in bytes of one chunk of the request body.
 const PIECE: usize = 128 << 10;
-/// Pieces that wait for the network.
+/// Maximum number of chunks buffered between the disk and the network.
 const AHEAD: usize = 8;
-/// How often it is looked whether bytes go out.
+/// Interval between checks of upload progress.
 const LOOK: Duration = Duration::from_millis(100);
-/// How many bytes a second a slow registry stores.
+/// Assumed rate, in bytes per second, at which a slow registry stores an uploaded blob.
 const STORED: u64 = 1 << 20;
-/// How many repositories are asked for a layer that they may share.
+/// Maximum number of source repositories to try for a cross-repository blob mount.
 const MOUNTS_MAX: usize = 3;
 
-/// What to push.
+/// Parameters of an image push.
 #[derive(Clone, Debug)]
 pub struct PushRequest {
-    /// A name that an image has here; without a tag, `latest`.
+    /// The name of a local image. The tag defaults to `latest`.
     pub reference: Reference,
-    /// Every tag that the repository has here instead.
+    /// Whether to push all local tags of the repository instead of a single tag.
     pub all_tags: bool,
-    /// What the image must be for, if that matters.
+    /// If set, the platform that the image must match.
     pub platform: Option<Platform>,
-    /// Images, one a platform: what lists them is pushed instead of what the name means here. None: that.
+    /// Image IDs, one per platform. If not empty, an index of these images is pushed instead of the local image that
+    /// `reference` resolves to.
     pub images: Vec<Digest>,
-    /// Who one is.
+    /// Credentials for the registry.
     pub credentials: Option<Credentials>,
 }
 
-/// What a push works with.
+/// The context shared by the steps of a push.
 struct Push<'a> {
     registries: &'a Registries,
     repository: Arc<Repository>,
@@ -58,10 +59,10 @@ struct Push<'a> {
 }
 
 impl Registries {
-    /// Pushes an image, or every tag of a repository, and tells `reporter`.
+    /// Pushes an image, or every tag of a repository, and reports progress to `reporter`.
     ///
     /// # Errors
-    /// In words for who asked. A tag whose push failed means at the registry what it meant before.
+    /// The error message is meant for the user. If the push of a tag fails, that tag is left unchanged in the registry.
     pub async fn push(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
         let PushRequest { reference, all_tags, platform, images, credentials } = request;
         if reference.digest().is_some() {
@@ -80,7 +81,7 @@ impl Registries {
         }
         let message = format!("The push refers to repository [{}]", reference.name());
         reporter.tell(Event::Message(message)).await;
-        // Mirrors are for pulling.
+        // Mirrors are only used for pulls, so take the last entry: the registry itself.
         let repository = self.repositories(&reference, credentials.as_ref())?.pop();
         let repository = repository.ok_or(Error::Thread("looking for a registry"))?;
         for tag in tags {
@@ -104,7 +105,7 @@ impl Push<'_> {
         self.name(tag, document, id).await
     }
 
-    /// Pushes images by their digests, and under the tag what lists them.
+    /// Pushes each image by digest, then pushes an index of those images under `tag`.
     async fn index(&self, tag: &str, images: &[Digest]) -> Result<()> {
         let (mut listed, mut leases) = (Vec::new(), Vec::new());
         for id in images {
@@ -115,7 +116,7 @@ impl Push<'_> {
         }
         let bytes = Index::write(&listed)?;
         let (store, text, kept) = (Arc::clone(self.store), tag.to_owned(), bytes.clone());
-        // As after a pull, nodes of other architectures are told what the name means.
+        // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
         let keep = move || {
             let digest = Digest::of(&kept);
             let lease = store.lease([digest]);
@@ -127,7 +128,7 @@ impl Push<'_> {
         self.name(tag, Document { bytes, descriptor }, own.unwrap_or(digest)).await
     }
 
-    /// Pushes an index that is kept here with all of its platforms, as it is.
+    /// Pushes a locally stored index unchanged, together with the images of all its platforms.
     async fn whole(&self, tag: &str, top: Digest) -> Result<()> {
         let (store, text) = (Arc::clone(self.store), tag.to_owned());
         let (mut parts, id, _lease) = blocking("looking up an image", move || {
@@ -148,7 +149,8 @@ impl Push<'_> {
         self.name(tag, document(last.bytes, top), id).await
     }
 
-    /// Gives what the registry has in whole the tag, which is the image `id` here.
+    /// Uploads the manifest or index under `tag`, and records its digest for the local image `id`. The registry must
+    /// already have everything that the document references.
     async fn name(&self, tag: &str, document: Document, id: Digest) -> Result<()> {
         let name = tag.rsplit(':').next().unwrap_or_default();
         let (digest, size) = (document.descriptor.digest, document.descriptor.size);
@@ -160,7 +162,8 @@ impl Push<'_> {
         Ok(())
     }
 
-    /// Sends what the registry lacks of an image: its id, and its manifest, which is not there yet. All of it stays as long as the lease.
+    /// Uploads the blobs of an image that the registry is missing. Returns the image ID, the manifest (not uploaded
+    /// yet), and a lease that protects the image's content from garbage collection.
     async fn content(&self, text: &str) -> Result<(Digest, Document, Lease)> {
         let (store, text) = (Arc::clone(self.store), text.to_owned());
         let compress = move || {
@@ -172,14 +175,14 @@ impl Push<'_> {
         let blobs: Vec<Digest> = image.manifest.layers.iter().map(|layer| layer.digest).collect();
         let held: Vec<Digest> = blobs.iter().copied().chain([image.id, descriptor.digest]).collect();
         let store = Arc::clone(self.store);
-        // What is pushed stays until it is, whoever removes it meanwhile.
+        // Lease the content so that it survives until the push is done, even if the image is removed meanwhile.
         let lease = blocking("leasing", move || Ok(store.lease(held))).await?;
         self.blobs(&image.manifest.layers, Some(&image.manifest.config)).await?;
         let descriptor = Descriptor { platform: Some(image.config.platform()), ..descriptor };
         Ok((image.id, Document { bytes, descriptor }, lease))
     }
 
-    /// Sends what the registry lacks of a manifest's layers, and its config.
+    /// Uploads the layers and the config of a manifest, skipping those that the registry already has.
     async fn blobs(&self, layers: &[Descriptor], config: Option<&Descriptor>) -> Result<()> {
         for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Preparing, layer.size).await;
@@ -216,7 +219,7 @@ impl Push<'_> {
         Ok(())
     }
 
-    /// Other repositories of the registry that may have the layer.
+    /// Returns other repositories in the same registry from which the layer may be mountable.
     async fn elsewhere(&self, layer: &Descriptor) -> Result<Vec<String>> {
         let (store, reference, digest) = (Arc::clone(self.store), self.reference.clone(), layer.digest);
         let looked = blocking("looking for a layer's repositories", move || {
@@ -227,10 +230,11 @@ impl Push<'_> {
         Ok(found)
     }
 
-    /// Sends a blob. Where the connection breaks it goes on behind what the registry has, if that one can say how much it is.
+    /// Uploads a blob. After a connection failure, resumes from the offset that the registry has received, if the
+    /// registry reports it.
     async fn upload(&self, mut upload: Uploading<'_>, tell: impl Fn(u64)) -> Result<()> {
         let blob = upload.blob;
-        // To begin was tried several times already.
+        // Starting the upload has its own retries, so an error here is final.
         while let Some((url, offset)) = upload.place().await? {
             let Err(error) = self.send(blob, &url, offset, &tell).await else { return Ok(()) };
             if upload.failed(url, offset, &error) {
@@ -264,18 +268,20 @@ impl Push<'_> {
             error = watch => Err(error),
         };
         let read = reading.await.map_err(|_| Error::Thread("reading a layer"))?;
-        // A blob that can't be read is the reason for the request's failure.
+        // A read error is the root cause of the failed request, so report it first.
         read?;
         result
     }
 }
 
-/// How long nothing may happen when so many bytes are sent: once that is all, the registry stores them before it answers.
+/// Returns how long an upload may make no progress after `sent` of `size` bytes. Once all bytes are sent, the timeout
+/// is longer, because the registry stores the blob before it responds.
 fn patience(usual: Duration, sent: u64, size: u64) -> Duration {
     if sent < size { usual } else { usual + Duration::from_secs(size / STORED) }
 }
 
-/// Ends when of `size` bytes none has gone out, and no answer has come, for too long.
+/// Reports the progress of an upload of `size` bytes. Completes with an error once nothing has been sent for longer
+/// than the stall timeout.
 pub(super) async fn stalled(repository: &Repository, (sent, size): (&AtomicU64, u64), tell: &impl Fn(u64)) -> Error {
     let (mut last, mut since) = (0, tokio::time::Instant::now());
     loop {
@@ -292,7 +298,7 @@ pub(super) async fn stalled(repository: &Repository, (sent, size): (&AtomicU64, 
     }
 }
 
-/// Reads a blob from byte `offset` on; ends early when the request has.
+/// Reads a blob from byte `offset` and sends it to `sender` in chunks. Stops early if the request has ended.
 fn pieces(
     store: &Store,
     blob: &Descriptor,
@@ -301,7 +307,7 @@ fn pieces(
 ) -> Result<()> {
     let failed = |error| Error::from(crate::Error::io("read", format!("blob {}", blob.digest), error));
     let mut content = store.blob_reader(blob)?;
-    // Read all the same, since its digest is looked at.
+    // The skipped bytes must still be read, because the reader verifies the digest.
     std::io::copy(&mut content.by_ref().take(offset), &mut std::io::sink()).map_err(failed)?;
     loop {
         let mut piece = vec![0; PIECE];
@@ -320,7 +326,7 @@ fn pieces(
     }
 }
 
-/// A channel as a stream.
+/// Converts a channel receiver into a stream.
 fn received<T>(receiver: mpsc::Receiver<T>) -> impl futures::Stream<Item = T> {
     futures::stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|item| (item, receiver)) })
 }

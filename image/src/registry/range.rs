@@ -1,33 +1,34 @@
-//! Going on with a blob where the connection broke: what the answer to a `Range` request is worth. Pure.
+//! `Range` and `Content-Range` handling for resuming interrupted blob transfers. Pure.
 
-/// What to do with the body of an answer.
+/// How to handle the body of a response to a range request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// It begins so many bytes before what is still missing.
+    /// Skip this many bytes, which were already downloaded, and use the rest.
     Skip(u64),
-    /// It is of no use.
+    /// Reject the response for the given reason.
     Refuse(&'static str),
 }
 
-/// The header of a request for a blob of which `have` bytes are here; none for all of it.
+/// Returns the `Range` header that resumes a download after `have` bytes, or `None` if the whole blob is needed.
 pub fn request(have: u64) -> Option<String> {
     (have > 0).then(|| format!("bytes={have}-"))
 }
 
-/// The header of a request for so many bytes from `first` on.
+/// Returns the `Range` header that requests `length` bytes starting at offset `first`.
 pub fn share(first: u64, length: u64) -> String {
     format!("bytes={first}-{}", (first + length).saturating_sub(1))
 }
 
-/// Whether an answer is that share of a blob of `size` bytes and nothing else.
+/// Returns whether a response is partial content (206) that starts at offset `first` of a blob of `size` bytes.
 pub fn is_share(status: u16, content_range: Option<&str>, first: u64, size: u64) -> bool {
     status == 206 && content_range.and_then(parse) == Some((first, Some(size)))
 }
 
-/// Judges an answer with status `status` (200 or 206) to a request for a blob of `size` bytes of which `have` are here.
+/// Decides how to handle a 200 or 206 response to a request for a blob of `size` bytes, of which `have` are already
+/// downloaded.
 pub fn judge(status: u16, content_range: Option<&str>, have: u64, size: u64) -> Body {
     if status == 200 {
-        // The server knows no ranges, and sends all of it.
+        // The server does not support ranges and sends the whole blob.
         return Body::Skip(have);
     }
     match content_range.and_then(parse) {
@@ -38,8 +39,10 @@ pub fn judge(status: u16, content_range: Option<&str>, have: u64, size: u64) -> 
     }
 }
 
-/// How many bytes of `size` a registry has when it says `Range: 0-LAST` of an upload. `None`: it can't be told, as of one
-/// byte, of which is said what is said of none, or there is nothing left to send.
+/// Returns how many bytes of an upload of `size` bytes the registry has received, given its `Range: 0-LAST` header.
+///
+/// Returns `None` if the header is invalid or ambiguous (`0-0` can mean zero bytes or one), or if nothing is left to
+/// send.
 pub fn uploaded(range: &str, size: u64) -> Option<u64> {
     let range = range.trim();
     let (first, last) = range.strip_prefix("bytes=").unwrap_or(range).split_once('-')?;
@@ -47,7 +50,8 @@ pub fn uploaded(range: &str, size: u64) -> Option<u64> {
     (number(first)? == 0 && have > 1 && have < size).then_some(have)
 }
 
-/// First byte and total size of `bytes FIRST-LAST/TOTAL` (RFC 9110, section 14.4); the total may be `*`.
+/// Parses `bytes FIRST-LAST/TOTAL` (RFC 9110, section 14.4) into the first offset and the total size. The total may be
+/// `*`.
 fn parse(value: &str) -> Option<(u64, Option<u64>)> {
     let (range, total) = value.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
@@ -57,7 +61,7 @@ fn parse(value: &str) -> Option<(u64, Option<u64>)> {
 }
 
 fn number(text: &str) -> Option<u64> {
-    // `parse` would take a sign.
+    // `str::parse` alone would accept a leading sign.
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok())?
 }
 

@@ -1,5 +1,5 @@
-//! Names of registries to addresses, without the C library's resolver: in a static program it could load modules that crash it
-//! (rust-lang/rust#100711).
+//! DNS resolution of registry hosts. Avoids the C library's resolver, which can load modules that crash a statically
+//! linked binary (rust-lang/rust#100711).
 
 use std::future::Future;
 use std::io;
@@ -13,15 +13,16 @@ use hyper_util::client::legacy::connect::dns::Name;
 use tokio::sync::OnceCell;
 use tower_service::Service;
 
-/// Resolves by `/etc/hosts` and the name servers of `/etc/resolv.conf`, which are read when the first name is asked for.
+/// A DNS resolver that uses `/etc/hosts` and the servers in `/etc/resolv.conf`. Both files are read on the first
+/// lookup.
 #[derive(Clone, Default)]
 pub struct Names {
     resolver: Arc<OnceCell<TokioResolver>>,
-    /// Names with a private address are refused.
+    /// Whether to reject hosts that resolve to a private address.
     public: bool,
 }
 
-/// Whether an address is of this machine, or of a network that only some reach (RFC 6890).
+/// Returns whether an address belongs to this host or to a non-public network (RFC 6890).
 pub fn is_private(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(ip) => {
@@ -33,16 +34,16 @@ pub fn is_private(address: IpAddr) -> bool {
 }
 
 impl Names {
-    /// The same, where names with a private address may be refused.
+    /// Returns a clone of this resolver that, if `public` is true, rejects hosts with a private address.
     pub fn only(&self, public: bool) -> Names {
         Names { public, ..self.clone() }
     }
 
-    /// The addresses of a host.
+    /// Resolves a host name to its addresses.
     pub async fn addresses(self, host: String) -> io::Result<std::vec::IntoIter<SocketAddr>> {
         let is_private = |addresses: &[SocketAddr]| addresses.iter().any(|address| is_private(address.ip()));
         let refused = || io::Error::other(format!("{host} was led to, and has a private address"));
-        // The name that RFC 6761 gives to this machine needs nobody's answer.
+        // RFC 6761 reserves `localhost` for the loopback addresses, so no DNS query is needed.
         if host == "localhost" || host.ends_with(".localhost") {
             let own = vec![SocketAddr::from(([127, 0, 0, 1], 0)), SocketAddr::from(([0u16, 0, 0, 0, 0, 0, 0, 1], 0))];
             return if self.public { Err(refused()) } else { Ok(own.into_iter()) };
@@ -55,10 +56,10 @@ impl Names {
     }
 }
 
-/// The addresses of a host, by name or as they are.
+/// Resolves a host name to its IP addresses. An IP literal is returned as is.
 ///
 /// # Errors
-/// What the name servers say.
+/// Returns an error if the DNS lookup fails.
 pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
         Ok(address) => Ok(vec![address]),

@@ -1,4 +1,4 @@
-//! The rest of a blob, as a server gives it: what one has already is passed over where it sends that again.
+//! Resumed blob downloads. Bytes that were already downloaded are skipped if the server sends them again.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use super::range::{self, Body};
 use super::{Error, Result};
 use crate::manifest::Descriptor;
 
-/// An answer that is on its way.
+/// The streaming response body of a resumed blob download.
 pub struct Rest {
     from: Arc<Repository>,
     url: Url,
     body: Incoming,
-    /// Bytes that are still to be passed over.
+    /// Number of bytes still to discard from the start of the body.
     skip: u64,
 }
 
 impl Rest {
-    /// Asks for a blob from byte `have` on.
+    /// Requests a blob starting at byte offset `have`.
     pub async fn of(from: &Arc<Repository>, blob: &Descriptor, have: u64) -> Result<Rest> {
         let (url, response) = from.blob(&blob.digest, have).await?;
         let content_range = response.headers().get(CONTENT_RANGE).and_then(|value| value.to_str().ok());
@@ -32,7 +32,7 @@ impl Rest {
         Ok(Rest { from: Arc::clone(from), url, body: response.into_body(), skip })
     }
 
-    /// The next piece, which has something in it; `None` at the end.
+    /// Returns the next non-empty chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         while let Some(mut piece) = self.from.http().chunk(&self.url, &mut self.body).await? {
             let skipped = self.skip.min(piece.len() as u64);

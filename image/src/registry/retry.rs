@@ -1,4 +1,4 @@
-//! Trying again.
+//! Retries registry requests with backoff.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::{Error, Result, backoff};
 
-/// Does `attempt` until it succeeds, fails for good, or has failed too often in a row.
+/// Runs `attempt` until it succeeds, fails with a permanent error, or reaches the retry limit.
 pub async fn persist<T, F>(mut attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -24,7 +24,7 @@ where
     }
 }
 
-/// Waits before the next attempt; the error comes back if there should be none.
+/// Sleeps before the next attempt. Returns `error` instead if it is permanent or the retry limit is reached.
 pub async fn pause(failures: u32, error: Error) -> Result<()> {
     let Some(wait) = error.is_passing().then(|| backoff::wait(failures, error.retry_after(), jitter())).flatten()
     else {
@@ -35,14 +35,14 @@ pub async fn pause(failures: u32, error: Error) -> Result<()> {
     Ok(())
 }
 
-/// How long [`pause`] would wait at most, for whoever is told of it.
+/// Returns the longest delay that [`pause`] could choose, for progress messages, or `None` if there will be no retry.
 pub fn outlook(failures: u32, error: &Error) -> Option<Duration> {
     error.is_passing().then(|| backoff::wait(failures, error.retry_after(), 1.0)).flatten()
 }
 
 fn jitter() -> f64 {
     let mut bytes = [0; 4];
-    // Without randomness, clients merely come back at once.
+    // If the random number generator fails, the only consequence is that clients retry without jitter.
     let _ = SystemRandom::new().fill(&mut bytes);
     f64::from(u32::from_ne_bytes(bytes)) / f64::from(u32::MAX)
 }

@@ -1,56 +1,58 @@
-//! Decides which nodes to ask for an image after others have failed to deliver it. Pure.
+//! Decides which nodes to query for an image after others have failed to deliver it. Pure.
 //!
-//! The first nodes to claim an image are tried first, and a hostile worker can always be first. So nodes that failed are
-//! excluded, and the managers are asked next. Nodes that were only slow get another try with a lower minimum rate when no
-//! other node is left, because the slow link may be this node's own.
+//! The first nodes to claim an image are tried first, and a hostile worker can always be first. So nodes that failed
+//! are excluded, and the managers are queried next. Nodes that were only slow are retried with a lower minimum rate
+//! when no other node is left, because the slow link may be this node's.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The lowest rate that is accepted from a node.
+/// The lowest download rate that is accepted from a peer node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MinimumRate {
     /// Must not be zero.
     pub bytes_per_second: u32,
-    /// How far the node may fall behind that rate.
+    /// How far the node may fall behind the minimum rate.
     pub grace: Duration,
 }
 
-/// The minimum rate at first, and after each round in which a node was too slow.
+/// The initial minimum rate, followed by the rates used after each round in which a node was too slow.
 const RATES: [MinimumRate; 3] = [
     MinimumRate { bytes_per_second: 256 << 10, grace: Duration::from_secs(10) },
     MinimumRate { bytes_per_second: 16 << 10, grace: Duration::from_secs(30) },
     MinimumRate { bytes_per_second: 1 << 10, grace: Duration::from_secs(120) },
 ];
-/// Delays before asking again when some nodes did not respond: they may be starting, or not know yet that this node joined.
+/// Delays before querying again when some nodes did not respond. They may be starting, or may not know yet that this
+/// node has joined.
 const DELAYS: [Duration; 3] = [Duration::from_millis(300), Duration::from_secs(1), Duration::from_secs(3)];
-/// The most rounds of failed downloads. A local cause, such as a full disk, would otherwise be tried with every node.
+/// Maximum number of rounds with failed downloads. Without a limit, a local failure such as a full disk would be
+/// retried with every node.
 const ROUNDS_MAX: usize = 8;
 
 /// A node that claimed to have the image and did not deliver it.
 #[derive(Clone, Copy, Debug)]
 pub struct Failure {
     pub address: SocketAddr,
-    /// Whether it fell below the minimum rate.
+    /// Whether the node fell below the minimum rate.
     pub was_slow: bool,
 }
 
-/// What to do after a round that did not deliver the image.
+/// The next step after a round that did not deliver the image.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Ask the nodes that are candidates now.
+    /// Query the current candidate nodes.
     Ask,
-    /// Wait, then ask the nodes and the registry again.
+    /// Wait, then query the nodes and the registry again.
     Wait(Duration),
     GiveUp,
 }
 
-/// The state of the search for one image.
+/// The state of the search for one image among the cluster's nodes.
 #[derive(Debug, Default)]
 pub struct Search {
     excluded: BTreeSet<SocketAddr>,
-    /// The excluded nodes that get another try.
+    /// The excluded nodes that were only slow and will be retried.
     slow: BTreeSet<SocketAddr>,
     managers_only: bool,
     /// Index into [`RATES`].
@@ -60,7 +62,7 @@ pub struct Search {
 }
 
 impl Search {
-    /// Returns whether the node at `address` is to be asked in this round.
+    /// Returns whether the node at `address` should be queried in this round.
     pub fn is_candidate(&self, address: SocketAddr, is_manager: bool) -> bool {
         !self.excluded.contains(&address) && (is_manager || !self.managers_only)
     }
@@ -111,8 +113,9 @@ mod tests {
 
     const MANAGER: u8 = 200;
 
-    /// Searches among `nodes`, which all claim the image and respond in this order. `rate` gives a node's bytes per
-    /// second, or `None` if it sends wrong bytes. Returns the nodes that were tried, and whether the last delivered.
+    /// Simulates a search among `nodes`, which all claim the image and respond in this order. `rate` returns a node's
+    /// bytes per second, or `None` if it sends corrupt data. Returns the nodes that were tried, and whether the last
+    /// one delivered the image.
     fn search(nodes: &[u8], rate: impl Fn(u8) -> Option<u32>) -> (Vec<u8>, bool) {
         let address = |node: u8| SocketAddr::from(([10, 0, 0, node], 2377));
         let (mut search, mut tried) = (Search::default(), Vec::new());

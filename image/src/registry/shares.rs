@@ -1,5 +1,7 @@
-//! Large layers from several nodes at once, a share of each at a time: from those that have them, and from nodes that are bringing them
-//! too, as far as they have come (ADR 18).
+//! Downloads a large layer from several nodes concurrently, one byte range per request (ADR 18).
+//!
+//! A *complete source* has the whole layer. A *partial source* is a node that may still be downloading the layer, and
+//! serves the ranges that it has received so far.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,69 +15,78 @@ use super::transfer::{Piece, Step};
 use super::{Error, Result, range};
 use crate::manifest::Descriptor;
 
-/// Bytes that one of several is asked for at a time; as many of these wait in memory as there are.
+/// Size in bytes of the range requested from one source. About one range per source is buffered in memory.
 const SHARE: u64 = 4 << 20;
-/// After so many shares in a row that they lack, or give too slowly, nodes that may be bringing a layer too are left alone.
+/// Number of consecutive missing or too slow ranges after which nodes that are still downloading the layer are no
+/// longer used.
 const MISSES: usize = 3;
-/// The same in total, for shares that took too long. Without it, one fast share in three would keep a slow node in use.
+/// Total number of too slow ranges after which nodes that are still downloading the layer are no longer used. Without
+/// this limit, one fast range in three would keep a slow node in use.
 const LATE_MAX: usize = 8;
-/// A share that takes a node ahead so long, its own wait for it included, is slow: because of that node, or of this one's line.
+/// A range from a node that is still downloading counts as slow if it takes this long, including that node's wait for
+/// the data. The cause may be that node or the local link.
 const SLOW: Duration = Duration::from_millis(500);
-/// To tell which, one share for so many slow ones comes from who has all of the layer. With more, that one would send much of it to each.
+/// Once per this many slow ranges, one range is fetched from a node that has the whole layer, to find out whether the
+/// local link is the bottleneck. Comparing more often would make that node send much of the layer to every peer.
 const COMPARED: usize = 8;
-/// Who has all of the layer is better asked if it is so many times as fast.
+/// A node that has the whole layer is preferred if it is this many times faster than a node that is still downloading.
 const FASTER: u32 = 4;
-/// How long a share may take in all: several come at once, by a slow line too.
+/// Timeout for downloading one range. It allows for several concurrent ranges on a slow link.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Who is asked for a layer.
+/// The repositories from which a layer can be downloaded.
 #[derive(Clone)]
 pub struct Sources {
-    /// Those who have it, in the order in which they are asked.
+    /// Sources that have the whole layer, in the order in which they are tried.
     pub whole: Vec<Arc<Repository>>,
-    /// Nodes that may be bringing it, too: the nearest one first.
+    /// Nodes that may still be downloading the layer themselves, nearest first.
     pub ahead: Vec<Arc<Repository>>,
 }
 
-/// One layer, as it comes in shares.
+/// The download of one layer in ranges.
 struct Shares<'a> {
     sources: &'a Sources,
     layer: &'a Descriptor,
     pace: Mutex<Pace>,
 }
 
-/// How shares have come, which says from whom the next one comes. Pure.
+/// Chooses the source of the next range, based on how earlier ranges performed. Pure.
 #[derive(Debug, Default)]
 struct Pace {
-    /// How many shares those ahead have lacked or given too slowly, and how many in a row.
+    /// Number of ranges that partial sources did not have or delivered too slowly. `misses` counts only the consecutive
+    /// ones.
     lacked: usize,
     misses: usize,
-    /// How many requests to them took too long, whether or not they delivered.
+    /// Number of requests to partial sources that took too long, whether or not they succeeded.
     late: usize,
-    /// How many they were asked for.
+    /// Number of ranges requested from partial sources.
     asked: usize,
-    /// How many they have given slowly, whatever the reason.
+    /// Number of ranges that partial sources delivered slowly, whatever the cause.
     slow: usize,
-    /// Whether the next one is to come from who has all of the layer.
+    /// Whether to fetch the next range from a complete source, to compare speeds.
     is_compared: bool,
-    /// How long the last one from there took.
+    /// How long the last range from a complete source took.
     whole: Option<Duration>,
 }
 
 impl Pace {
-    /// Which of so many nodes ahead is asked next.
+    /// Returns the index of the partial source to use next, given how many there are, or `None` if partial sources
+    /// should not be used.
     fn turn(&self, ahead: usize) -> Option<usize> {
         self.lacked.checked_rem(ahead).filter(|_| self.misses < MISSES && self.late < LATE_MAX)
     }
 
-    /// Whether the nearest node, which was passed over, is asked for the next share all the same. It may only have begun later, and two that
-    /// take from one node have half of its line each. Ever more seldom: what it lacks comes from who has all.
+    /// Returns whether to retry the nearest node for the next range, although it was skipped earlier.
+    ///
+    /// That node may merely have started later, and two nodes that download from the same source each get half of its
+    /// bandwidth. Retries become exponentially rarer, because a range that the node lacks must be fetched from a
+    /// complete source.
     fn looks_back(&mut self, turn: usize) -> bool {
         self.asked += 1;
         turn > 0 && self.asked > 2 && self.asked.is_power_of_two()
     }
 
-    /// Notes how long it took for that share, if it gave it.
+    /// Records the result of retrying the nearest node. `took` is `None` if the node did not deliver the range.
     fn looked_back(&mut self, took: Option<Duration>) {
         if took.is_some_and(|took| !self.is_too_slow(took)) {
             (self.lacked, self.misses) = (0, 0);
@@ -86,12 +97,12 @@ impl Pace {
         took >= SLOW && self.whole.is_some_and(|whole| took > whole * FASTER)
     }
 
-    /// Records how long a request to a node ahead took, whatever its result.
+    /// Records how long a request to a partial source took, whether or not it succeeded.
     fn waited(&mut self, elapsed: Duration) {
         self.late += usize::from(self.is_too_slow(elapsed));
     }
 
-    /// Notes how long a node ahead took for a share, if it gave it.
+    /// Records the result of a request to a partial source. `took` is `None` if the node did not deliver the range.
     fn ahead(&mut self, took: Option<Duration>) {
         if took.is_some_and(|took| took >= SLOW) {
             self.is_compared |= self.slow.is_multiple_of(COMPARED);
@@ -106,8 +117,8 @@ impl Pace {
     }
 }
 
-/// Sends the bytes of `layer` on in order, as far as it is worth while: until a share could not be had from anybody, or there is only
-/// one left who can be asked. How many were sent.
+/// Downloads `layer` in ranges and forwards its bytes to `sender` in order. Stops early if no source can deliver a
+/// range, or if only one usable source is left. Returns the number of bytes sent.
 pub async fn shares(
     sources: &Sources,
     layer: &Descriptor,
@@ -138,17 +149,18 @@ impl Shares<'_> {
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node ahead that is asked next, and whether that is a [look back](Pace::looks_back).
+    /// Returns the partial source to use next, and whether this is a [retry of the nearest node](Pace::looks_back).
     fn ahead(&self) -> Option<(&Arc<Repository>, bool)> {
         let reached: Vec<_> = self.sources.ahead.iter().filter(|node| !node.is_left_alone()).collect();
         let mut pace = self.pace();
         let turn = pace.turn(reached.len())?;
-        // A share that is compared comes from who has all: it would use up the look back.
+        // A comparison range comes from a complete source, so it must not use up the retry of the nearest node.
         let looks_back = !pace.is_compared && pace.looks_back(turn);
         Some((reached.get(if looks_back { 0 } else { turn })?, looks_back))
     }
 
-    /// One share, from the next who may have it if one does not give it. None where there is only one who can be asked.
+    /// Fetches one range, falling back to the next source on failure. Fails without a request if only one usable source
+    /// is left.
     async fn share(&self, number: u64) -> Result<Vec<Bytes>> {
         let (first, turn) = (number * SHARE, usize::try_from(number).unwrap_or_default());
         let length = SHARE.min(self.layer.size - first);
@@ -175,7 +187,7 @@ impl Shares<'_> {
             }
         }
         for repository in whole.iter().cycle().skip(turn % whole.len().max(1)).take(whole.len()) {
-            // There is nobody else beside a single one.
+            // Never skip the only complete source.
             if whole.len() > 1 && repository.is_left_alone() {
                 continue;
             }
@@ -199,7 +211,8 @@ impl Shares<'_> {
     }
 }
 
-/// A share, if it comes in time. Who is not reached or takes longer is left alone from now on, by the pull's other layers too.
+/// Awaits a range download with a timeout. A source that is unreachable or times out is skipped from then on, also for
+/// the other layers of the pull.
 pub(super) async fn within<T>(
     patience: Duration,
     repository: &Repository,
@@ -242,7 +255,7 @@ mod tests {
         let took = |seconds| Some(Duration::from_secs(seconds));
         let mut pace = Pace::default();
         assert_eq!((pace.turn(0), pace.turn(2)), (None, Some(0)));
-        // By a slow line all are slow, which is looked at now and then.
+        // On a slow local link every source is slow, which the periodic comparison detects.
         let mut compared = 0;
         for _ in 0..2 * COMPARED {
             pace.ahead(took(9));

@@ -1,4 +1,5 @@
-//! Registries and nodes that stall, break off, lie, refuse, or lead astray; and images that are copied in spite of them.
+//! Tests pulls and copies against registries and nodes that stall, disconnect, send corrupt data, return errors or
+//! redirect.
 
 mod credential_leaks;
 mod hostile_nodes;
@@ -27,7 +28,7 @@ use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_LAYER, MEDIA_
 use crate::store::ImportOptions;
 use crate::{Store, Unpacker};
 
-/// What becomes of an answer that should be a layer.
+/// A fault to inject into the response to a layer request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Silence,
@@ -36,7 +37,7 @@ enum Fault {
     Status(u16),
 }
 
-/// An image of one layer.
+/// A single-layer test image.
 struct Image {
     manifest: Vec<u8>,
     config: Vec<u8>,
@@ -64,7 +65,8 @@ fn image_of(layer: Vec<u8>, diff_id: Digest, author: &str) -> Arc<Image> {
     Arc::new(Image { manifest: to_json("manifest", &manifest).unwrap(), config, layer })
 }
 
-/// A server that has the image under every name, and gives its layer only after the faults.
+/// Starts a server that serves `image` under every name. Each layer request fails with one of `faults` until none are
+/// left.
 fn bad(image: &Arc<Image>, faults: &[Fault]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -80,7 +82,7 @@ fn bad(image: &Arc<Image>, faults: &[Fault]) -> SocketAddr {
 
 fn answer(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fault>>) -> Option<()> {
     let mut first = [0];
-    // It knows no TLS.
+    // The server does not support TLS, so drop TLS handshakes.
     stream.peek(&mut first).ok().filter(|_| first[0].is_ascii_uppercase())?;
     let mut reader = BufReader::new(stream.try_clone().ok()?);
     loop {
@@ -104,7 +106,7 @@ fn answer(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fault>>) -> O
         stream.write_all(told.as_bytes()).and_then(|()| stream.write_all(&body[..sent])).ok()?;
         match fault {
             Some(Fault::End) => return None,
-            // Until the client gives up.
+            // Stall until the client times out.
             Some(Fault::Silence) => return reader.read(&mut [0]).ok().map(drop),
             _ => {}
         }
@@ -149,7 +151,8 @@ async fn the_next_node_gives_what_one_does_not() {
             all.pull_from(sources, &[], &store, &Unpacker::InProcess, &request, &reporter()).await
         };
         if fault == Fault::Lie {
-            // Whose bytes were wrong is known when all have come: the image is asked for again, from another one first.
+            // Corruption is only detected after the last byte, so the pull fails and is retried with another node
+            // first.
             let error = pull(&sources).await.unwrap_err().to_string();
             assert!(error.contains("digest mismatch"), "{error}");
             assert_eq!((store.list().unwrap().len(), left(&dir.path().join("image/staging"))), (0, 0));
@@ -160,7 +163,7 @@ async fn the_next_node_gives_what_one_does_not() {
     }
 }
 
-/// Another image's layer with this one's diff id would be taken for it by all later pulls.
+/// If a different layer were accepted under this diff ID, all later pulls would use it in place of the real one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_must_be_what_its_image_says_also_where_that_is_unpacked_already() {
     let (honest, all) = (image(), Registries::new(settings()));
@@ -200,7 +203,7 @@ async fn copies_go_on_after_faults_and_stay_what_they_are() {
     assert!(error.contains("no image for platform linux/s390x"), "{error}");
     let faults = [Fault::Silence, Fault::End, Fault::Status(503)];
     assert_eq!(all.copy(&from(&faults), &directory, None).await.unwrap().digest, digest);
-    // Into a registry from a directory, from another registry, and back.
+    // Copy into a registry from a directory and from another registry, then back into a directory.
     let (first, second) = (end(format!("{address}/app:1")), end(format!("{address}/app:2")));
     assert_eq!(all.copy(&directory, &first, Some(&Platform::host())).await.unwrap().digest, digest);
     assert_eq!(all.copy(&from(&faults), &second, None).await.unwrap().digest, digest);
@@ -213,7 +216,7 @@ async fn copies_go_on_after_faults_and_stay_what_they_are() {
     assert!(refused.contains("not sha256:"), "{refused}");
 }
 
-/// An image for two platforms as an archive, and the digest of its index.
+/// Builds an archive of a two-platform image. Returns the archive and the digest of its index.
 fn of_two(dir: &Path, platforms: [&Platform; 2]) -> (Vec<u8>, Digest) {
     let store = Arc::new(Store::open(dir).unwrap());
     let images = platforms.map(|platform| {
@@ -229,7 +232,7 @@ fn of_two(dir: &Path, platforms: [&Platform; 2]) -> (Vec<u8>, Digest) {
     (archive, digest)
 }
 
-/// What leads to the node of this store.
+/// Returns a dialer that connects to an in-process server for `store`.
 fn way(store: &Arc<Store>) -> Way {
     way_to(Copies::new(Arc::clone(store)))
 }
@@ -244,7 +247,7 @@ fn way_to(copies: Copies) -> Way {
     })
 }
 
-/// A store with an image of one layer of 9 MiB, `app:1`.
+/// Creates a store that contains the image `app:1` with a single 9 MiB layer.
 fn large(dir: &Path) -> Arc<Store> {
     let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
     header.set_size(9 << 20);
@@ -277,7 +280,7 @@ async fn a_large_layer_comes_from_several_nodes() {
     let request = PullRequest { reference: name, all_tags: false, platform, credentials: None, now: 1 };
     all.pull_from(&nodes, &[], &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
     assert!(to.get("app:1").is_ok());
-    // Documents come from the first one alone.
+    // The manifest and config come only from the first node, so the second must have served part of the layer.
     assert!(connections[1].load(Ordering::Relaxed) > 0);
 }
 
@@ -299,7 +302,7 @@ async fn a_damaged_copy_of_a_large_layer_spoils_no_sound_one() {
     assert!(to.get("app:1").is_ok());
 }
 
-/// Passes bytes on and counts them; ends where `at` of them have come.
+/// Forwards and counts bytes. Stops when the count reaches `at`.
 async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, count: &AtomicU64, at: u64) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -311,7 +314,8 @@ async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
     }
 }
 
-/// The same way, with what has gone to the node and what has come from it. A connection is cut off once, when so many bytes have gone.
+/// Wraps a dialer and counts the bytes sent to and received from the node. The connection is cut once, after `at` bytes
+/// have been sent.
 fn counted(way: Way, at: u64) -> (Way, Arc<[AtomicU64; 2]>) {
     let counts = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let own = Arc::clone(&counts);
@@ -333,7 +337,7 @@ fn counted(way: Way, at: u64) -> (Way, Arc<[AtomicU64; 2]>) {
     (Arc::new(counted), counts)
 }
 
-/// Three nodes: one has a layer, one is bringing it and stalls with the most of it, and a third wants it.
+/// The first node has the layer, the second has downloaded most of it and then stalled, and the third pulls it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_gives_what_it_has_of_a_layer_that_it_is_still_bringing() {
     let dir = tempfile::tempdir().unwrap();
@@ -375,7 +379,7 @@ async fn a_node_that_is_down_or_too_slow_is_left_alone_by_all_layers() {
         let to = Arc::new(Store::open(&dir.path().join(number)).unwrap());
         all.pull_from(&whole, &ahead, &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
     }
-    // Two shares were on their way when it was found out.
+    // Up to two range requests were in flight when the failure was detected.
     assert!((1..=2).contains(&tries.load(Ordering::Relaxed)), "{tries:?}");
 
     let endless = std::future::pending::<Result<()>>();
@@ -392,7 +396,7 @@ async fn a_copy_to_a_node_goes_on_where_it_was_cut_off() {
     let source = End::Node(way(&from), name.at_digest(from.top("app:1").unwrap()));
     all.copy(&source, &End::Node(cut, name), None).await.unwrap();
     assert_eq!(from.get("app:1").unwrap().id, to.get("app:1").unwrap().id);
-    // All of it once, and what was on its way when the connection was cut.
+    // The layer is sent once, plus the bytes that were in flight when the connection was cut.
     let gone = counts[0].load(Ordering::Relaxed);
     assert!(gone < 11 << 20, "{gone} bytes");
 }
@@ -404,7 +408,7 @@ async fn a_registry_that_searches_is_asked_to() {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let (mut head, mut first) = ([0; 4096], [0]);
-            // It knows no TLS.
+            // The server does not support TLS, so drop TLS handshakes.
             if stream.peek(&mut first).is_err() || !first[0].is_ascii_uppercase() {
                 continue;
             }
@@ -432,7 +436,7 @@ async fn a_blob_does_not_go_out_with_a_token_that_has_ended() {
             let mut head = [0; 4096];
             let length = stream.read(&mut head).unwrap_or_default();
             let head = String::from_utf8_lossy(&head[..length]).to_ascii_lowercase();
-            // Its end is so near that it is not used a second time.
+            // The token expires so soon that the client does not reuse it.
             let token = r#"{"token":"t","expires_in":5}"#;
             let (status, body) = match head.starts_with("get /token") {
                 true => (200, token),
@@ -475,7 +479,7 @@ async fn what_is_copied_keeps_every_platform_and_what_is_pulled_has_its_own() {
     assert_eq!(first.get("app:1").unwrap().config.platform(), other);
     all.copy(&archive, &at(&plain), None).await.unwrap();
     assert_eq!((first.get("app:1").unwrap().config.platform(), held(&first)), (own.clone(), [true; 2]));
-    // A push takes all of them along, under whatever name.
+    // A push includes all platforms, even under a different name.
     let (_registry, address) = serve(&dir.path().join("registry")).await;
     let reference: Reference = format!("{address}/app:1").parse().unwrap();
     first.tag("app:1", &reference, 8).unwrap();
@@ -493,7 +497,7 @@ async fn what_is_copied_keeps_every_platform_and_what_is_pulled_has_its_own() {
     assert_eq!(all.copy(&archive, &at(&name), None).await.unwrap().digest, top);
     assert_eq!(first.get("registry.orca/app:1").unwrap().config.platform(), own);
     assert_eq!((first.known(&name).unwrap().digest, first.top("registry.orca/app:1").unwrap()), (top, top));
-    // Who looks into the cluster's own registry does so at a node, which has all platforms.
+    // Inspecting an image in the cluster registry goes through a node, which has all platforms.
     let by_node =
         Registries::new(Settings { patience: Duration::from_secs(20), ..settings() }).with_cluster(Arc::clone(&way));
     let found = by_node.remote_image(&Place { reference: name.clone(), credentials: None }, &other).await.unwrap();
@@ -502,7 +506,7 @@ async fn what_is_copied_keeps_every_platform_and_what_is_pulled_has_its_own() {
     let back = End::Layout(Arc::new(Layout::passing(dir.path()).unwrap()), None);
     assert_eq!(all.copy(&at(&name.at_digest(top)), &back, None).await.unwrap().digest, top);
 
-    // Another manager takes all of it, and lets go of it with the last name.
+    // Another manager fetches all platforms, and releases them when the last tag is removed.
     let node = all.node(&way, &name).unwrap();
     let leases = copy::gather(&node, &second, &top).await.unwrap();
     second.adopt(&name, top, 7).unwrap();
@@ -515,7 +519,7 @@ async fn what_is_copied_keeps_every_platform_and_what_is_pulled_has_its_own() {
     second.remove("app:1", false, Users::new).unwrap();
     assert_eq!(held(&second), [false; 2]);
 
-    // Who pulls has one platform, and does not pass for a manager that has all.
+    // A node that pulls has only one platform, so it must not list the image as published.
     let (reference, platform) = (name.at_digest(top), own.clone());
     let request = PullRequest { reference, all_tags: false, platform, credentials: None, now: 1 };
     all.pull_from(&[node], &[], &third, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
@@ -535,7 +539,7 @@ async fn a_public_server_redirects_to_nothing_private() {
         }
     });
     let mut call = Call::new(Method::GET, Url::parse(&format!("http://{address}/v2/")).unwrap(), true);
-    // As if a server of the public network had led here.
+    // Simulate a request that was redirected here by a public server.
     call.public = true;
     let refused = Http::new(Arc::new(settings())).get(&call).await.unwrap_err();
     assert!(matches!(refused, Error::Redirect { reason: PRIVATE, .. }), "{refused}");

@@ -1,4 +1,5 @@
-//! A minimum transfer rate for another node, so that it cannot hold a download by sending one byte at a time.
+//! Enforces a minimum transfer rate on peer nodes, so that a node cannot stall a download by sending one byte at a
+//! time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,22 +9,23 @@ use super::search::MinimumRate;
 /// Tracks one node against a [`MinimumRate`]. Only time spent waiting for the node counts, not time spent on the disk.
 pub struct RateMeter {
     minimum: MinimumRate,
-    /// The remaining grace. Once it is zero it stays zero.
+    /// The remaining grace period. Once it reaches zero, it stays zero.
     remaining: Mutex<Duration>,
 }
 
 impl RateMeter {
-    /// Creates a meter with all of its grace left.
+    /// Creates a meter with the full grace period remaining.
     pub fn new(minimum: MinimumRate) -> RateMeter {
         RateMeter { minimum, remaining: Mutex::new(minimum.grace) }
     }
 
-    /// Returns whether the node has fallen too far behind.
+    /// Returns whether the node has fallen too far behind the minimum rate.
     pub fn is_exhausted(&self) -> bool {
         self.remaining().is_zero()
     }
 
-    /// Awaits `receive`, and credits the node with the `bytes` of its output. Returns `None` if the node is too slow.
+    /// Awaits `receive`, and credits the node with the byte count that `bytes` returns for the output. Returns `None`
+    /// if the node is too slow.
     pub async fn measure<T>(&self, receive: impl Future<Output = T>, bytes: impl FnOnce(&T) -> usize) -> Option<T> {
         let (remaining, start) = (*self.remaining(), Instant::now());
         if remaining.is_zero() {

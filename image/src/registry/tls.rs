@@ -1,4 +1,5 @@
-//! Whom to trust: the system's CAs, those of `certs.d/HOST/*.crt` as Docker has them, and nobody's word for insecure registries.
+//! TLS configuration for registries. Trusts the system's CAs and, like Docker, those in `certs.d/HOST/*.crt`. Skips
+//! certificate verification for insecure registries.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,11 +13,13 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 
 use super::{Error, Result};
 
-/// Largest file of certificates.
+/// Maximum number of bytes read from a certificate or key file.
 const FILE_MAX: u64 = 4 << 20;
 
-/// How to talk to `host` (with its port): CAs and the client's certificate from the first of `dirs` that has a directory of
-/// that name. Without CAs of its own there, an insecure registry's certificate is not looked at.
+/// Builds the TLS client configuration for `host` (including its port).
+///
+/// Extra CAs and the client certificate come from the first of `dirs` that has a subdirectory named `host`. If
+/// `insecure` is set and that directory has no CAs, the server certificate is not verified.
 pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let failed = |reason: String| Error::Connect { host: host.to_owned(), reason };
@@ -36,13 +39,13 @@ pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConf
 
 fn roots(own: Vec<CertificateDer<'static>>) -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    // Certificates that can't be read are the system's matter; without any, every registry says that it isn't trusted.
+    // Unreadable system certificates are ignored. If there are none at all, every registry fails as untrusted.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     roots.add_parsable_certificates(own);
     roots
 }
 
-/// What `certs.d` has for one host.
+/// The CAs and the client certificate in one host's `certs.d` directory.
 #[derive(Default)]
 struct Own {
     authorities: Vec<CertificateDer<'static>>,
@@ -94,7 +97,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     }
 }
 
-/// Takes every certificate, for registries that were said to be insecure.
+/// A verifier that accepts any server certificate. Used for registries that are configured as insecure.
 #[derive(Debug)]
 struct Unverified(Arc<CryptoProvider>);
 

@@ -1,4 +1,4 @@
-//! Downloading layers: each once, however many pulls wait for it; resumed where the connection broke.
+//! Layer downloads. Concurrent pulls share one download per layer, and interrupted downloads are resumed.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -19,22 +19,22 @@ use crate::digest::Digest;
 use crate::manifest::Descriptor;
 use crate::store::Store;
 
-/// Pieces that wait for the disk.
+/// Maximum number of chunks buffered between the network and the disk.
 const AHEAD: usize = 32;
-/// Progress that makes earlier failures not count any more.
+/// Number of downloaded bytes after which the count of consecutive failures is reset.
 const PROGRESS: u64 = 1 << 20;
-/// Failures of one layer in all, whatever the progress between them.
+/// Maximum total number of failures for one layer, regardless of progress between them.
 const FAILURES_MAX: u32 = 60;
-/// How often a listener is told of bytes.
+/// Minimum interval between progress reports.
 const NEWS: Duration = Duration::from_millis(100);
 
-/// Layers that are being downloaded.
+/// The layer downloads that are in progress.
 pub struct Transfers {
     running: Mutex<HashMap<Digest, Weak<Transfer>>>,
     slots: Arc<Semaphore>,
 }
 
-/// One download. It ends when nobody waits for it any more.
+/// One layer download. It is aborted when the last pull that waits for it is dropped.
 struct Transfer {
     step: watch::Receiver<Step>,
     task: AbortHandle,
@@ -46,7 +46,7 @@ impl Drop for Transfer {
     }
 }
 
-/// How far a download is.
+/// The state of a layer download.
 #[derive(Clone, Debug)]
 pub enum Step {
     Waiting,
@@ -61,7 +61,7 @@ impl Transfers {
         Transfers { running: Mutex::default(), slots: Arc::new(Semaphore::new(slots)) }
     }
 
-    /// Downloads `layer` into `store`, or waits for who does so already.
+    /// Downloads `layer` into `store`, or joins a download of the same layer that is already in progress.
     pub async fn fetch(
         &self,
         sources: &Sources,
@@ -72,7 +72,8 @@ impl Transfers {
         loop {
             let (transfer, own) = self.join(sources, store, layer);
             match follow(&transfer, own, layer, reporter).await {
-                // Somebody else's failure may be that of his registry or his credentials.
+                // A download started by another pull may have failed because of that pull's registry or credentials, so
+                // try again.
                 Err(_) if !own => self.forget(&layer.digest, &transfer),
                 result => {
                     self.forget(&layer.digest, &transfer);
@@ -106,7 +107,7 @@ impl Transfers {
         (transfer, true)
     }
 
-    /// Whoever comes next begins anew.
+    /// Unregisters a download, so that the next pull of the layer starts a new one.
     fn forget(&self, digest: &Digest, transfer: &Arc<Transfer>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if running.get(digest).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
@@ -115,7 +116,7 @@ impl Transfers {
     }
 }
 
-/// Tells of a download until its end.
+/// Reports the progress of a download until it finishes, and returns its result.
 async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &Reporter) -> Result<()> {
     let mut step = transfer.step.clone();
     let mut told: Option<Instant> = None;
@@ -136,13 +137,13 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
             }
             Step::Done => return Ok(()),
             Step::Failed(error) => {
-                // It belongs to who began; the others try for themselves.
+                // The error belongs to the pull that started the download. The other pulls retry on their own.
                 let error = if own { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
                 return Err(error.unwrap_or(Error::Thread("downloading a layer for somebody else")));
             }
         }
         if step.changed().await.is_err() {
-            // Its last word may have come between.
+            // The final state may have been sent just before the channel closed.
             if matches!(*step.borrow(), Step::Done | Step::Failed(_)) {
                 continue;
             }
@@ -152,7 +153,7 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
 }
 
 async fn download(sources: &Sources, store: Arc<Store>, layer: &Descriptor, step: &watch::Sender<Step>) -> Result<()> {
-    // Another download may have ended between the look of who wants this one and its beginning.
+    // Another download of this layer may have finished since the caller checked the store.
     let (looking, wanted) = (Arc::clone(&store), layer.clone());
     if tokio::task::spawn_blocking(move || looking.has_layer(&wanted)).await.unwrap_or_default() {
         return Ok(());
@@ -161,7 +162,7 @@ async fn download(sources: &Sources, store: Arc<Store>, layer: &Descriptor, step
     receive(sources, layer, step, move |pieces| store.take_blob(pieces, &expected)).await
 }
 
-/// Downloads a blob into a content store, whoever else does so.
+/// Downloads a blob into a content store, without sharing the download with concurrent pulls.
 pub async fn keep(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &Descriptor) -> Result<()> {
     let (content, digest, size) = (Arc::clone(content), blob.digest, blob.size);
     let (step, _) = watch::channel(Step::Waiting);
@@ -169,7 +170,7 @@ pub async fn keep(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &
     receive(&sources, blob, &step, move |pieces| content.put_expected(pieces, &digest, size)).await
 }
 
-/// Has `take`, which may wait for the disk, read all bytes of `layer`.
+/// Downloads `layer` and passes a reader of its bytes to `take`, which runs on a blocking thread.
 async fn receive<T: Send + 'static>(
     sources: &Sources,
     layer: &Descriptor,
@@ -188,21 +189,22 @@ async fn receive<T: Send + 'static>(
     Ok(taken?)
 }
 
-/// A piece of a layer on its way to the disk.
+/// A message from the download task to the thread that writes the layer to disk.
 pub enum Piece {
     Data(Bytes),
     End,
 }
 
-/// Sends all bytes of `layer`, asking again from where an answer broke off: the next of those who have it, and when all have failed,
-/// the first again after a pause.
+/// Sends all bytes of `layer` to `sender`. After a failure, resumes from the current offset with the next source. Once
+/// every source has failed, waits before each retry.
 async fn stream(
     sources: &Sources,
     layer: &Descriptor,
     sender: &mpsc::Sender<Piece>,
     step: &watch::Sender<Step>,
 ) -> Result<()> {
-    // What is large comes from several; what they don't give is asked for in order, and with patience.
+    // Large layers are first downloaded from several sources concurrently. The remainder is downloaded sequentially,
+    // with retries.
     let mut have = shares(sources, layer, sender, step).await;
     let sources = &sources.whole;
     let (mut counted_from, mut failures, mut in_all) = (have, 0, 0);
@@ -231,7 +233,8 @@ async fn stream(
     Err(Error::Thread("looking for a registry"))
 }
 
-/// One answer's share of a layer; done when all bytes are there, or when nobody takes them any more.
+/// Downloads the rest of a layer with a single request. Succeeds once all bytes have arrived or the receiver is
+/// dropped.
 async fn piece(
     repository: &Arc<Repository>,
     layer: &Descriptor,
@@ -261,7 +264,7 @@ async fn piece(
     Err(Error::Broken { host, what, reason: format!("only {have} of {} bytes came", layer.size) })
 }
 
-/// The pieces as a stream for a thread that may wait. Without [`Piece::End`] its end is an error.
+/// A blocking reader over a channel of layer chunks. Fails if the channel closes before [`Piece::End`].
 struct Pieces {
     receiver: mpsc::Receiver<Piece>,
     current: Bytes,
@@ -283,7 +286,8 @@ impl Read for Pieces {
                 None => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the download broke off")),
             }
         }
-        // What has come already goes along: the network's pieces are small, and the disk likes large ones.
+        // Also copy the chunks that are already queued: network chunks are small, and large disk writes are more
+        // efficient.
         let mut filled = 0;
         loop {
             let count = self.current.len().min(buffer.len() - filled);
@@ -295,7 +299,7 @@ impl Read for Pieces {
             match self.receiver.try_recv() {
                 Ok(Piece::Data(data)) => self.current = data,
                 Ok(Piece::End) => self.ended = true,
-                // Whether it broke off is seen when it is read on.
+                // If the channel is closed, the next read reports the error.
                 Err(_) => return Ok(filled),
             }
         }

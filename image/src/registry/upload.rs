@@ -1,4 +1,4 @@
-//! Uploads that another repository may spare, and that may break off: where they go on.
+//! Client-side state of a blob upload: tries cross-repository mounts, and finds where to resume after a failure.
 
 use url::Url;
 
@@ -6,35 +6,36 @@ use super::client::{Repository, Upload};
 use super::{Error, Result};
 use crate::manifest::Descriptor;
 
-/// After so many failures a registry that doesn't let uploads go on is believed.
+/// Number of failures after which a rejected resume is treated as a final error, instead of restarting the upload from
+/// the beginning.
 const FRESH_STARTS: u32 = 3;
 
-/// The upload of a blob.
+/// The state of one blob upload across attempts.
 pub struct Uploading<'a> {
     to: &'a Repository,
-    /// What is sent.
+    /// The blob to upload.
     pub blob: &'a Descriptor,
-    /// Where the first attempt goes, if it was begun already.
+    /// The upload URL for the first attempt, if a failed mount has already started an upload session.
     first: Option<Url>,
-    /// Where the last attempt went.
+    /// The upload URL of the last attempt.
     begun: Option<Url>,
-    /// Attempts that have failed.
+    /// Number of failed attempts.
     pub failures: u32,
 }
 
 impl<'a> Uploading<'a> {
-    /// One that has not begun.
+    /// Creates an upload that has not started yet.
     pub fn new(to: &'a Repository, blob: &'a Descriptor) -> Uploading<'a> {
         Uploading { to, blob, first: None, begun: None, failures: 0 }
     }
 
-    /// Has the registry take the blob over from one of these repositories of its own; the one that had it. Where none has, the upload has
-    /// begun by that.
+    /// Tries to mount the blob from each of `repositories` in the same registry, and returns the repository it was
+    /// mounted from. A failed mount starts an upload session, which the first attempt then uses.
     pub async fn mount(&mut self, repositories: impl IntoIterator<Item = String>) -> Option<String> {
         for from in repositories {
-            // One may not be allowed to read there; then the blob is sent.
+            // The client may lack pull access to that repository. If no mount succeeds, the blob is uploaded.
             let Ok(begun) = self.to.begin(&self.blob.digest, Some(&from)).await else { continue };
-            // Registries keep uploads that nobody ends for long, and not many of them.
+            // Cancel the unused session: registries retain abandoned uploads for a long time and limit their number.
             if let Some(before) = self.first.take() {
                 self.to.cancel(&before).await;
             }
@@ -46,10 +47,10 @@ impl<'a> Uploading<'a> {
         None
     }
 
-    /// Where the blob's bytes go, and how many of them are there; `None`: all.
+    /// Returns the upload URL and the offset to send from, or `None` if the registry already has the whole blob.
     pub async fn place(&mut self) -> Result<Option<(Url, u64)>> {
         if let Some(first) = self.first.take() {
-            // To ask makes sure that one is let in: for a mount one was by another token.
+            // This query also ensures that the client is authorized, because the mount request used a different token.
             let place = self.to.progress(&first, self.blob.size).await;
             return Ok(Some(place.unwrap_or((first, 0))));
         }
@@ -57,7 +58,7 @@ impl<'a> Uploading<'a> {
             if let Some(place) = self.to.progress(begun, self.blob.size).await {
                 return Ok(Some(place));
             }
-            // Only the answer may have been lost.
+            // The upload may have succeeded, with only the response lost.
             if self.to.has_blob(&self.blob.digest).await? {
                 return Ok(None);
             }
@@ -68,8 +69,8 @@ impl<'a> Uploading<'a> {
         }
     }
 
-    /// Notes that what was sent from byte `offset` on has failed. Whether all of it is to be sent anew, and at once: some registries do
-    /// not take the rest.
+    /// Records a failed attempt that started at byte `offset`. Returns whether to restart immediately from the
+    /// beginning, because some registries do not support resuming.
     pub fn failed(&mut self, to: Url, offset: u64, error: &Error) -> bool {
         self.failures += 1;
         let is_refused = offset > 0 && !error.is_passing() && self.failures < FRESH_STARTS;

@@ -1,4 +1,4 @@
-//! Copying a directory out of the merged view, to prefill a volume.
+//! Copies a directory out of the merged view to populate a volume.
 
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
@@ -16,20 +16,22 @@ use super::MergedRoot;
 use super::merged::{Found, Leaf, MergedDir};
 use crate::error::{Error, Result};
 
-/// The deepest tree that is copied.
+/// Maximum directory depth that is copied.
 const DEPTH_LIMIT: usize = 300;
 
 impl MergedRoot {
-    /// Copies what is in the directory `path` of the image (symlinks in `path` followed inside it) into the existing,
-    /// empty directory `dst`, and gives `dst` that directory's owner and mode. Owners, modes, times, xattrs, hard links,
-    /// symlinks and devices are kept. Returns false, having done nothing, if the image has nothing at `path`.
+    /// Copies the contents of the image's directory `path` into the existing, empty directory `dst`, and gives `dst`
+    /// that directory's owner and mode. Symlinks in `path` are resolved inside the image. Preserves owners, modes,
+    /// timestamps, xattrs, hard links, symlinks and devices. Returns `false` and does nothing if `path` does not exist
+    /// in the image.
     ///
-    /// A running container may change `dst` during the copy, so no symlink in `dst` is ever followed.
+    /// A running container may modify `dst` during the copy, so symlinks in `dst` are never followed.
     ///
-    /// A crash leaves a partial copy: copy beside the volume's place and rename, or mark it complete afterwards.
+    /// A crash leaves a partial copy. Callers should copy to a temporary directory next to the volume and rename it, or
+    /// mark the copy complete afterwards.
     ///
     /// # Errors
-    /// [`Error::Rootfs`] if `path` isn't a directory or the tree is too deep, [`Error::Io`].
+    /// Returns [`Error::Rootfs`] if `path` is not a directory or the tree is too deep, or [`Error::Io`].
     pub fn copy_tree(&self, path: &str, dst: &Path) -> Result<bool> {
         let source = match self.resolve(path) {
             Ok(Found::Dir(dir)) => dir,
@@ -54,7 +56,7 @@ impl MergedRoot {
 
 struct Copy {
     root: OwnedFd,
-    /// Files with several names: device and inode, and the first copy's path below `root`.
+    /// Hard-linked files copied so far: maps device and inode to the path of the first copy, relative to `root`.
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
@@ -105,8 +107,8 @@ impl Copy {
     }
 }
 
-/// Links `name` in `target` to the earlier copy at the path `first` below `root`. A directory of that path may have been
-/// replaced by a symlink to the host since then.
+/// Hard-links `name` in `target` to the earlier copy at the path `first` under `root`. Does not follow symlinks,
+/// because a directory in that path may since have been replaced by a symlink to the host.
 pub(super) fn hard_link(root: &OwnedFd, first: &[u8], target: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let (dir, file) = match first.iter().rposition(|&byte| byte == b'/') {
         Some(slash) => (&first[..slash], &first[slash + 1..]),
@@ -137,7 +139,7 @@ fn copy_file(leaf: &Leaf, target: &OwnedFd) -> io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let made = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
     let (mut source, mut made) = (File::from(source), File::from(made));
-    // Between files this is copy_file_range, which shares or copies blocks inside the kernel.
+    // Between two files, `io::copy` uses `copy_file_range`, which shares or copies blocks inside the kernel.
     io::copy(&mut source, &mut made)?;
     dress(&source, &made, &leaf.stat)?;
     Ok(())
@@ -167,7 +169,8 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives `target` the owner, mode, attributes and times of `source`; chown first, as it clears setuid and capabilities.
+/// Copies the owner, mode, xattrs and timestamps of `source` to `target`. The owner is set first, because chown clears
+/// setuid bits and capabilities.
 fn dress(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
     let (uid, gid) = owner(stat);
     rustix::fs::fchown(&target, uid, gid)?;
@@ -179,14 +182,14 @@ fn dress(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno>
     rustix::fs::futimens(&target, &times(stat))
 }
 
-/// The names of attributes that belong to the file, not to overlayfs.
+/// Lists a file's xattr names, excluding those that belong to overlayfs.
 fn attribute_names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<Vec<u8>>, Errno> {
     let names = attribute(list)?;
     let names = names.split(|&b| b == 0).filter(|name| !name.is_empty() && !name.starts_with(b"trusted.overlay."));
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
-/// Reads a value or list of at most 64 KiB, the most that Linux has.
+/// Reads an xattr value or name list of at most 64 KiB, which is the Linux limit.
 fn attribute(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
     for size in [512, 64 << 10] {
         let mut buffer = vec![0; size];

@@ -1,4 +1,4 @@
-//! Directories merged as overlayfs merges them, and path resolution in them.
+//! Merges directories the way overlayfs does, and resolves paths in the result.
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -13,12 +13,13 @@ use super::{OPAQUE_XATTR, is_whiteout};
 use crate::error::{Error, Result};
 use crate::links::SYMLINK_LIMIT;
 
-/// A directory as seen through the layers: the directories that make it up, top first. Never empty.
+/// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
+/// empty.
 pub(crate) struct MergedDir {
     pub(super) fds: Vec<Rc<OwnedFd>>,
 }
 
-/// A name that is no directory, in the layer that provides it.
+/// A non-directory entry, located in the layer that provides it.
 pub(crate) struct Leaf {
     pub(super) dir: Rc<OwnedFd>,
     pub(super) name: CString,
@@ -26,7 +27,7 @@ pub(crate) struct Leaf {
 }
 
 impl Leaf {
-    /// Opens it without following or touching it.
+    /// Opens the entry with `O_PATH`, without following a symlink.
     pub(crate) fn open_path(&self, path: &str) -> Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(self.dir.as_ref(), &self.name, flags, Mode::empty());
@@ -57,19 +58,19 @@ impl MergedDir {
         Ok(MergedDir { fds })
     }
 
-    /// The topmost directory, opened without touching it.
+    /// Opens the topmost directory with `O_PATH`.
     pub(crate) fn open_path(&self, path: &str) -> Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(self.fds[0].as_ref(), c".", flags, Mode::empty());
         fd.map_err(|error| Error::io("open", path, error))
     }
 
-    /// The metadata overlayfs shows: the topmost directory's.
+    /// Returns the metadata of the topmost directory, which is what overlayfs shows.
     pub(crate) fn stat(&self, path: &str) -> Result<Stat> {
         rustix::fs::fstat(&self.fds[0]).map_err(|error| Error::io("stat", path, error))
     }
 
-    /// `name` in this directory, no symlink followed.
+    /// Looks up `name` in this directory without following symlinks.
     pub(crate) fn lookup(&self, name: &[u8], path: &str) -> Result<Option<Found>> {
         let failed = |error: Errno| Error::io("look up", path, error);
         let name = CString::new(name)
@@ -100,7 +101,8 @@ impl MergedDir {
         Ok(if merged.is_empty() { None } else { Some(Found::Dir(MergedDir { fds: merged })) })
     }
 
-    /// All names, of all layers; some may be hidden by whiteouts, which [`MergedDir::lookup`] tells.
+    /// Returns the entry names from all layers. Some may be hidden by whiteouts, in which case [`MergedDir::lookup`]
+    /// returns `None`.
     pub(crate) fn names(&self, path: &str) -> Result<BTreeSet<Vec<u8>>> {
         let failed = |error: Errno| Error::io("read", path, error);
         let mut names = BTreeSet::new();
@@ -117,7 +119,7 @@ impl MergedDir {
     }
 }
 
-/// Resolves `path` from the root, following symlinks as a process with this root would.
+/// Resolves `path` from the root, following symlinks as a process chrooted there would.
 pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
     let not_found = || Error::NotFoundInRootfs { path: path.to_owned() };
     let refused = |reason: &str| Error::Rootfs { path: path.to_owned(), reason: reason.to_owned() };
@@ -154,7 +156,7 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
     stack.pop().map(Found::Dir).ok_or_else(not_found)
 }
 
-/// Puts the components of `path` on top of `todo`, the first one last.
+/// Pushes the components of `path` onto the stack `todo` in reverse order, so that the first one is popped first.
 fn push_components(todo: &mut Vec<Vec<u8>>, path: &[u8]) {
     let parts = path.rsplit(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b"."));
     todo.extend(parts.map(<[u8]>::to_vec));

@@ -1,7 +1,7 @@
-//! The merged view of a stack of layers without a mount: what overlayfs would show, resolved by own code.
+//! A merged view of a stack of layers, as overlayfs would show it, computed in user space without a mount.
 //!
-//! Symlinks are resolved inside the merged tree, component by component; every step opens one name relative to a directory
-//! descriptor with `O_NOFOLLOW`, so nothing in an image leads out of it.
+//! Symlinks are resolved inside the merged tree, one component at a time. Each step opens one name relative to a
+//! directory descriptor with `O_NOFOLLOW`, so no path in an image can escape it.
 
 mod copy;
 mod merged;
@@ -17,24 +17,24 @@ use rustix::fs::{FileType, Mode, OFlags, Stat};
 use crate::error::{Error, Result};
 pub(crate) use merged::{Found, MergedDir};
 
-/// The attribute by which overlayfs hides what lower layers have in a directory.
+/// The xattr that marks a directory as opaque: overlayfs then hides its contents in lower layers.
 pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
-/// Whether overlayfs takes this for a whiteout: a character device 0/0.
+/// Returns whether a file is an overlayfs whiteout, that is, a character device 0/0.
 pub(crate) fn is_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
 }
 
-/// What a path in an image is.
+/// The metadata of a file in an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     pub is_dir: bool,
     pub is_file: bool,
-    /// Permission bits with setuid, setgid and sticky.
+    /// Permission bits, including setuid, setgid and sticky.
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-    /// In bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
@@ -59,12 +59,11 @@ pub struct MergedRoot {
 }
 
 impl MergedRoot {
-    /// The merged view of `layers`, top first; a container's upper directory may be the first.
+    /// Creates a merged view of `layers`, ordered top first. The first may be a container's upper directory.
     pub fn new(layers: Vec<PathBuf>) -> MergedRoot {
         MergedRoot { layers }
     }
 
-    /// Whether there are no layers.
     pub fn is_empty(&self) -> bool {
         self.layers.is_empty()
     }
@@ -73,10 +72,12 @@ impl MergedRoot {
         &self.layers
     }
 
-    /// The whole content of the regular file at `path` (symlinks followed inside the image), if it has at most `max_bytes`.
+    /// Reads the regular file at `path`, which may have at most `max_bytes` bytes. Symlinks are resolved inside the
+    /// image.
     ///
     /// # Errors
-    /// [`Error::NotFoundInRootfs`], [`Error::TooLarge`], [`Error::Rootfs`] if it isn't a regular file, [`Error::Io`].
+    /// Returns [`Error::NotFoundInRootfs`], [`Error::TooLarge`], [`Error::Rootfs`] if the path is not a regular file,
+    /// or [`Error::Io`].
     pub fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         let Found::Leaf(leaf) = self.resolve(path)? else {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "it is a directory".to_owned() });
@@ -99,10 +100,10 @@ impl MergedRoot {
         Ok(bytes)
     }
 
-    /// What is at `path`, symlinks followed inside the image; `None` if nothing is.
+    /// Returns the metadata of `path`, or `None` if it does not exist. Symlinks are resolved inside the image.
     ///
     /// # Errors
-    /// [`Error::Rootfs`] for symlink loops, [`Error::Io`].
+    /// Returns [`Error::Rootfs`] for a symlink loop, or [`Error::Io`].
     pub fn metadata(&self, path: &str) -> Result<Option<Metadata>> {
         let stat = match self.resolve(path) {
             Ok(Found::Dir(dir)) => dir.stat(path)?,
@@ -113,7 +114,8 @@ impl MergedRoot {
         Ok(Some(Metadata::of(&stat)))
     }
 
-    /// Returns the directory at exactly `path`, following no symlink; `None` if there is none.
+    /// Returns the metadata of the directory at `path` without following symlinks, or `None` if there is no such
+    /// directory.
     ///
     /// # Errors
     /// Returns [`Error::Io`] if a layer cannot be read.
@@ -121,7 +123,7 @@ impl MergedRoot {
         Ok(self.stat_dir(path.as_bytes())?.as_ref().map(Metadata::of))
     }
 
-    /// The topmost directory at exactly `path`, no symlink followed, as overlayfs would show it.
+    /// Returns the `stat` of the topmost directory at `path`, as overlayfs would show it. Does not follow symlinks.
     pub(crate) fn stat_dir(&self, path: &[u8]) -> Result<Option<Stat>> {
         if self.layers.is_empty() {
             return Ok(None);

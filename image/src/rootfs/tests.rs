@@ -5,7 +5,7 @@ use rustix::fs::{CWD, Mode, XattrFlags};
 
 use super::*;
 
-/// `top` over `low`: a whiteout, an opaque directory, a merged one, links.
+/// Creates the layer `top` over the layer `low`, with a whiteout, an opaque directory, a merged directory and links.
 fn fixture() -> (tempfile::TempDir, MergedRoot) {
     let dir = tempfile::tempdir().unwrap();
     let (top, low) = (dir.path().join("top"), dir.path().join("low"));
@@ -87,7 +87,7 @@ fn trees_are_copied_with_owners_and_hard_links() {
     assert!(root.copy_tree("/etc/passwd", &whole).is_err());
 }
 
-/// Recreates the states that a container which shares the volume can produce between two steps of the copy.
+/// Reproduces the states that a container sharing the volume can create between two steps of the copy.
 #[test]
 fn copy_up_does_not_follow_symlinks_swapped_into_the_volume() {
     use rustix::io::Errno;

@@ -1,7 +1,8 @@
-//! Unpacking in a process of its own: both ends.
+//! Unpacks a layer in a child process. Contains both the parent and the child side.
 //!
-//! A hostile or broken layer can then cost the daemon neither memory nor a stuck thread. The child writes only into the
-//! staging directory it is given, says how it went as one JSON line, and dies with the thread that started it.
+//! The child process ensures that a hostile or corrupt layer cannot exhaust the daemon's memory or hang one of its
+//! threads. The child writes only to the staging directory it is given, reports the result as one JSON line, and is
+//! killed when the thread that started it exits.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -17,10 +18,10 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::manifest::{parse_json, to_json};
 
-/// The most bytes of the report that are read.
+/// Maximum number of bytes read from the child's report.
 const REPORT_LIMIT: u64 = 64 << 10;
 
-/// What the child is asked to do, as its one argument; parent and child are always the same program.
+/// The request that the child receives as its only argument. Parent and child are always the same executable.
 #[derive(Serialize, Deserialize)]
 struct Order {
     parent_pid: u32,
@@ -35,7 +36,7 @@ struct Order {
     byte_limit: u64,
 }
 
-/// How it went.
+/// The result that the child prints to stdout.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Report {
@@ -44,8 +45,9 @@ enum Report {
     Failed(String),
 }
 
-/// The `unpack` subcommand: unpacks one layer as its single argument (JSON) says, reports as one JSON line on stdout, and
-/// exits 0 if the layer is whole, else 1. `args` don't include the program and subcommand names.
+/// Runs the `unpack` subcommand: unpacks the layer described by its single JSON argument, and prints the result to
+/// stdout as one JSON line. Exits with 0 if the layer was unpacked completely, and 1 otherwise. `args` excludes the
+/// executable and subcommand names.
 pub fn unpack_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let (report, code) = match obey(args) {
         Ok(Unpacked { entries, bytes }) => (Report::Unpacked { entries, bytes }, ExitCode::SUCCESS),
@@ -82,7 +84,7 @@ fn obey(args: impl IntoIterator<Item = OsString>) -> Result<Unpacked> {
     unpack_layer(&layer, &order.into, Limits { entries: order.entry_limit, bytes: order.byte_limit })
 }
 
-/// Starts `program unpack …` for `layer` and waits for its report.
+/// Starts `program unpack …` for `layer` and waits for the child's report.
 pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<Unpacked> {
     let failed = |reason: String| Error::Unpack { layer: layer.diff_id, reason };
     let order = Order {

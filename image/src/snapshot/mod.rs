@@ -1,7 +1,9 @@
-//! Snapshots: each layer unpacked once, `snapshots/<chain id hex>/fs`, an overlayfs lower directory.
+//! Snapshots: each layer is unpacked once into `snapshots/<chain id hex>/fs`, which serves as an overlayfs lower
+//! directory.
 //!
-//! A layer is unpacked in a process of its own ([`unpack_main`]) into `staging/`, synced (`syncfs`), and renamed into place,
-//! so a name in `snapshots/` always holds a whole layer. Overlay mounts must not use `redirect_dir` or `metacopy`.
+//! A layer is unpacked by a separate process ([`unpack_main`]) into `staging/`, synced with `syncfs`, and renamed into
+//! place. A directory in `snapshots/` therefore always holds a complete layer. Overlay mounts must not use
+//! `redirect_dir` or `metacopy`.
 
 mod child;
 mod place;
@@ -34,24 +36,24 @@ pub(crate) struct Layer<'a> {
     pub(crate) size: u64,
     pub(crate) diff_id: Digest,
     pub(crate) chain_id: Digest,
-    /// The snapshots below, top first.
+    /// The directories of the parent snapshots, top first.
     pub(crate) parents: &'a [PathBuf],
 }
 
-/// What unpacking a layer made.
+/// Statistics about an unpacked layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unpacked {
     pub(crate) entries: u64,
-    /// Of the archive, uncompressed.
+    /// Uncompressed size of the archive.
     pub(crate) bytes: u64,
 }
 
-/// Who unpacks layers.
+/// Selects whether layers are unpacked in a child process or in the calling thread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unpacker {
-    /// A child process of this program, started as `PROGRAM unpack …`, which must call [`unpack_main`].
+    /// Unpack in a child process, started as `PROGRAM unpack …`. That executable must call [`unpack_main`].
     Child(PathBuf),
-    /// The calling thread: for programs without that subcommand, and tests.
+    /// Unpack in the calling thread. Used by tests and by executables without the `unpack` subcommand.
     InProcess,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Snapshots {
     root: PathBuf,
     staging: PathBuf,
     next: AtomicU64,
-    /// Chain ids that some thread is unpacking now.
+    /// Chain IDs of the layers that are currently being unpacked.
     busy: Mutex<BTreeSet<Digest>>,
     done: Condvar,
 }
@@ -71,12 +73,13 @@ impl Snapshots {
         Ok(Snapshots { root, staging, next: AtomicU64::new(0), busy: Mutex::default(), done: Condvar::new() })
     }
 
-    /// The lower directory of `chain_id`.
+    /// Returns the overlayfs lower directory of the snapshot `chain_id`.
     pub(crate) fn dir(&self, chain_id: &Digest) -> PathBuf {
         self.root.join(chain_id.hex()).join("fs")
     }
 
-    /// Unpacks `layer` unless it is there, and then its blob is not looked at; threads that want the same layer wait for the first.
+    /// Unpacks `layer` unless its snapshot already exists, in which case the blob is not read and `None` is returned.
+    /// Concurrent calls for the same layer wait for the first.
     pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<Unpacked>> {
         let target = self.dir(&layer.chain_id);
         let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
@@ -122,7 +125,7 @@ impl Snapshots {
         sync_dir(&self.root)
     }
 
-    /// The chain ids of all snapshots.
+    /// Returns the chain IDs of all snapshots.
     pub(crate) fn list(&self) -> Result<Vec<Digest>> {
         let failed = |error| Error::io("read", self.root.display(), error);
         let mut chain_ids = Vec::new();
@@ -133,7 +136,7 @@ impl Snapshots {
         Ok(chain_ids)
     }
 
-    /// The directory with all that there is of a snapshot.
+    /// Returns the snapshot's top-level directory, which contains all of its data.
     pub(crate) fn path(&self, chain_id: &Digest) -> PathBuf {
         self.root.join(chain_id.hex())
     }

@@ -1,7 +1,7 @@
-//! Where an archive entry goes: its name made safe, and its parent directory opened inside the snapshot's root.
+//! Validates the paths of archive entries and opens their parent directories inside the snapshot's root.
 //!
-//! Symlinks in parents are followed by the kernel as if the root were `/` (`openat2`, `RESOLVE_IN_ROOT`), so neither they
-//! nor absolute names lead out. The last component is never followed.
+//! The kernel resolves symlinks in parent directories as if the root were `/` (`openat2` with `RESOLVE_IN_ROOT`), so
+//! neither symlinks nor absolute paths can escape. The last component is never followed.
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -14,10 +14,11 @@ use crate::archive::{DEPTH_LIMIT, PATH_LIMIT};
 use crate::error::{Error, Result};
 use crate::rootfs::MergedRoot;
 
-/// Splits an entry's name into components; empty ones and `.` fall away, so `/etc` is `etc`. The root has none.
+/// Splits an entry's path into components. Empty components and `.` are dropped, so `/etc` becomes `etc` and the root
+/// has no components.
 ///
 /// # Errors
-/// [`Error::InvalidEntry`] for `..`, NUL, and names that are too long or too deep.
+/// Returns [`Error::InvalidEntry`] if the path contains `..` or a NUL byte, or is too long or too deep.
 pub(crate) fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
     if path.len() > PATH_LIMIT || path.contains(&0) {
         return Err(Error::entry(path, "its name is too long or has a NUL"));
@@ -36,17 +37,18 @@ pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
     CString::new(name).map_err(|_| Error::entry(name, "its name has a NUL"))
 }
 
-/// Opens directories below one root, making those that the archive left out. Filling a directory changes its time, so
-/// each gets its own back when the next one is filled: remembering all to the end takes as much memory as an archive
-/// likes.
+/// Opens parent directories under one root, and creates those that the archive omits.
+///
+/// Adding entries changes a directory's mtime, so the mtime is restored as soon as unpacking moves on to another
+/// directory. Deferring this to the end would let an archive use unbounded memory.
 pub(super) struct Placer {
     root: OwnedFd,
     below: MergedRoot,
-    /// The last parent: entries mostly come directory by directory.
+    /// The most recently opened parent, cached because entries usually arrive grouped by directory.
     current: Option<Parent>,
 }
 
-/// A directory that is being filled.
+/// The directory that entries are currently being added to.
 struct Parent {
     path: Vec<u8>,
     fd: OwnedFd,
@@ -62,14 +64,14 @@ impl Placer {
         &self.root
     }
 
-    /// Gives the last parent its time back. Must be called at the end, and when an existing name is replaced: the
-    /// parent's path may mean another directory then.
+    /// Restores the mtime of the cached parent directory and closes it. Must be called at the end of the archive, and
+    /// whenever an existing entry is replaced, because the parent's path may then resolve to a different directory.
     pub(super) fn leave(&mut self) -> Result<()> {
         let Some(Parent { path, fd, times }) = self.current.take() else { return Ok(()) };
         rustix::fs::futimens(&fd, &times).map_err(|error| time_failed(&path, error))
     }
 
-    /// The directory `parts`, made with its parents where it is missing.
+    /// Opens the directory `parts`, creating it and its ancestors if they are missing.
     pub(super) fn parent(&mut self, entry: &[u8], parts: &[&[u8]]) -> Result<&OwnedFd> {
         let path = parts.join(&b'/');
         if self.current.as_ref().is_none_or(|current| current.path != path) {
@@ -84,7 +86,7 @@ impl Placer {
         Ok(self.current.as_ref().map_or(&self.root, |current| &current.fd))
     }
 
-    /// The existing directory `parts`, for the target of a hard link.
+    /// Opens the existing directory `parts`, which contains the target of a hard link.
     pub(super) fn existing(&self, entry: &[u8], parts: &[&[u8]]) -> Result<OwnedFd> {
         self.open(&parts.join(&b'/')).map_err(|error| escape(entry, error))
     }
@@ -127,8 +129,8 @@ impl Placer {
         Ok(current)
     }
 
-    /// A directory that a layer only passes through keeps what the layers below say of it: overlayfs shows the topmost
-    /// directory's metadata, and /tmp must stay 1777.
+    /// Gives an implicitly created directory the owner and mode that it has in the lower layers. overlayfs shows the
+    /// metadata of the topmost directory, and `/tmp` must stay 1777, for example.
     fn copy_owner_and_mode(&self, path: &[u8], made: &OwnedFd) -> Result<()> {
         let (mut mode, mut uid, mut gid) = (0o755, 0, 0);
         if let Some(stat) = self.below.stat_dir(path)? {
@@ -140,7 +142,7 @@ impl Placer {
     }
 }
 
-/// Whether `name` in `dir` exists, and what it is.
+/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
 pub(super) fn stat(dir: &OwnedFd, name: &CString) -> Result<Option<rustix::fs::Stat>, Errno> {
     match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
@@ -149,7 +151,7 @@ pub(super) fn stat(dir: &OwnedFd, name: &CString) -> Result<Option<rustix::fs::S
     }
 }
 
-/// The modification time of a directory, as it is set again; when it was last read stays as it is.
+/// Returns timestamps that restore a directory's current mtime and leave its atime unchanged.
 fn times(dir: &OwnedFd) -> Result<Timestamps, Errno> {
     let stat = rustix::fs::fstat(dir)?;
     let modified = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as i64 };

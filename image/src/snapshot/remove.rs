@@ -1,4 +1,4 @@
-//! Removing trees that came from archives: never through symlinks, and of any depth.
+//! Removes directory trees that were unpacked from archives. Never follows symlinks, and handles any depth.
 
 use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, OwnedFd};
@@ -9,17 +9,17 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-/// Below this depth, directories are first moved up, so that descriptors and stack stay bounded.
+/// Directories deeper than this are first moved to the top of the tree, which bounds file descriptor and stack use.
 const MAX_OPEN: usize = 32;
 
-/// Removes the directory `path` and all in it; one that isn't there is no error.
+/// Removes the directory `path` and its contents. Succeeds if the directory does not exist.
 pub(crate) fn remove_tree(path: &Path) -> Result<()> {
     let name = CString::new(path.as_os_str().as_encoded_bytes())
         .map_err(|error| Error::io("remove", path.display(), std::io::Error::other(error)))?;
     remove_at(CWD, &name).map_err(|error| Error::io("remove", path.display(), error))
 }
 
-/// Removes `name` in `parent`, whatever it is.
+/// Removes `name` in `parent`, recursively if it is a directory.
 pub(crate) fn remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
     match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
@@ -60,7 +60,7 @@ fn empty_dir(dir: &OwnedFd, top: &OwnedFd, depth: usize, moved: &mut u64) -> Res
         if kind != FileType::Directory {
             match rustix::fs::unlinkat(dir, &name, AtFlags::empty()) {
                 Ok(()) => continue,
-                // A file system that tells no types.
+                // Some filesystems do not report file types in directory entries.
                 Err(Errno::ISDIR) => {}
                 Err(error) => return Err(error),
             }

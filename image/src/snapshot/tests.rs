@@ -7,7 +7,7 @@ use tar::{EntryType, Header};
 
 use super::*;
 
-/// Builds layers with names no well-behaved writer would make.
+/// Builds layer archives, including entry names that a well-behaved writer would reject.
 struct Tar(Vec<u8>);
 
 impl Tar {
@@ -189,7 +189,8 @@ fn whiteouts_become_overlayfs_own() {
     }
 }
 
-/// The image specification: a whiteout hides what lower layers have, never what its own layer has, in whatever order they come.
+/// The OCI image specification says that a whiteout hides entries of lower layers only, never those of the same layer,
+/// regardless of their order.
 #[test]
 fn whiteouts_hide_nothing_of_their_own_layer() {
     let u = Fixture::new();
@@ -268,7 +269,7 @@ fn what_gnu_tar_packs_comes_back() {
     assert_eq!(rustix::fs::getxattr(u.path("copy"), "user.colour", &mut value[..]).unwrap(), 4);
 }
 
-/// A real overlay mount, in a mount namespace of its own that ends with the command.
+/// Uses a real overlay mount, in a separate mount namespace that is destroyed when the command exits.
 #[test]
 fn the_kernel_understands_the_whiteouts() {
     let u = Fixture::new();

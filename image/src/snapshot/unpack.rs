@@ -1,4 +1,4 @@
-//! Unpacking one layer into an empty directory, with OCI whiteouts turned into overlayfs's.
+//! Unpacks one layer into an empty directory, converting OCI whiteouts to overlayfs whiteouts.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -23,16 +23,17 @@ const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
 
-/// Unpacks `layer` into the empty directory `into`, verifying the blob's digest and the diff id on the way.
+/// Unpacks `layer` into the empty directory `into`, and verifies the blob's digest and the diff ID while reading.
 ///
 /// # Errors
-/// [`Error`] naming the entry, the limit, or both digests. What was written stays: the caller removes `into`.
+/// The [`Error`] names the invalid entry, the exceeded limit, or the mismatched digests. Files already written are left
+/// in place, so the caller must remove `into`.
 pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<Unpacked> {
     let read_failed = |error| Error::io("read layer", layer.digest, error);
     let file = File::open(&layer.blob).map_err(|error| Error::io("open", layer.blob.display(), error))?;
     let source = VerifiedReader::new(file, layer.digest, layer.size);
     let mut decoder = Decoder::detect(source).map_err(read_failed)?;
-    // Of what is not compressed the blob's digest says all.
+    // For an uncompressed layer, verifying the blob's digest also verifies the diff ID.
     let is_plain = matches!(decoder, Decoder::None(_)) && layer.digest == layer.diff_id;
     let limits = Limits { bytes: limits.bytes.min(most_uncompressed(layer.size)), ..limits };
     let limited = Limited::new(decoder.by_ref(), limits.bytes, "bytes");
@@ -49,11 +50,12 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
     Ok(Unpacked { entries, bytes: size })
 }
 
-/// Unpacks all entries, and tells how many; what they came from is read to its end.
+/// Unpacks all entries and drains the underlying reader. Returns the number of entries and the reader.
 fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Result<(u64, R)> {
     let root = rustix::fs::open(into, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
         .map_err(|error| Error::io("open", into.display(), error))?;
-    // The root's own metadata, if the layer has no entry for it: the layer below's, or root's 0755.
+    // If the layer has no entry for the root, the root inherits owner and mode from the layer below, or defaults to
+    // root:root and 0755.
     let mut unpacking = Unpacking::new(Placer::new(root, layer.parents), into);
     unpacking.inherit_root(layer.parents)?;
     while let Some(entry) = tar.next_entry()? {
@@ -72,7 +74,7 @@ struct Unpacking<'a> {
     contents: Contents<'a>,
 }
 
-/// Writes what files hold, as long as the disk of `into` has room.
+/// Writes file contents, and fails if the disk of `into` runs low on space.
 struct Contents<'a> {
     into: &'a Path,
     room: Room,
@@ -159,7 +161,7 @@ impl<'a> Unpacking<'a> {
             .map_err(|error| failed(entry, error))
     }
 
-    /// Removes what an earlier entry put at the name, except a directory under a directory.
+    /// Removes whatever an earlier entry created at `name`, unless both entries are directories.
     fn make_room(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Before> {
         check_xattrs(entry)?;
         let parent = self.placer.parent(&entry.path, dirs)?;
@@ -184,7 +186,7 @@ impl<'a> Unpacking<'a> {
             return set_opaque(parent).map_err(|error| failed(entry, error));
         }
         if name.starts_with(WHITEOUT_META) {
-            // AUFS's own bookkeeping, which the layer format reserves and Docker passes over.
+            // AUFS metadata. The layer format reserves this prefix, and Docker skips such entries.
             return Ok(());
         }
         let hidden = &name[WHITEOUT.len()..];
@@ -194,7 +196,7 @@ impl<'a> Unpacking<'a> {
         let hidden = c_string(hidden)?;
         let result = match stat(parent, &hidden).map_err(|error| failed(entry, error))? {
             None => rustix::fs::mknodat(parent, &hidden, FileType::CharacterDevice, Mode::empty(), 0),
-            // Whiteouts hide only what lower layers have: this layer's own directory stays, but doesn't merge.
+            // Whiteouts only hide entries of lower layers. This layer's directory stays, but is made opaque.
             Some(own) if FileType::from_raw_mode(own.st_mode) == FileType::Directory => {
                 open_dir(parent, &hidden).and_then(|dir| set_opaque(&dir))
             }
@@ -224,7 +226,7 @@ impl<'a> Unpacking<'a> {
     }
 }
 
-/// What was at an entry's name.
+/// The kind of file that previously existed at an entry's path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Nothing,
@@ -254,7 +256,8 @@ fn make_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&Fi
         .map_err(|error| failed(entry, error))
 }
 
-/// Symlinks, fifos and devices, whose metadata can't be set through a descriptor. Nobody else writes to the directory.
+/// Creates a symlink, FIFO or device. Their metadata cannot be set through a descriptor, so this uses paths, which is
+/// safe because no other process writes to the directory.
 fn make_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
     let node = |kind, device| rustix::fs::mknodat(parent, name, kind, Mode::empty(), device);
     match &entry.kind {
@@ -279,7 +282,7 @@ fn make_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errn
     rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW)
 }
 
-/// Owner, mode, then xattrs: chown clears setuid bits and file capabilities, so it comes first.
+/// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
 fn dress(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
     let (uid, gid) = owner(entry);
     rustix::fs::fchown(&fd, uid, gid)?;
@@ -290,8 +293,7 @@ fn dress(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
     Ok(())
 }
 
-/// # Errors
-/// overlayfs's own attributes would let an archive redirect lookups and fake whiteouts.
+/// Rejects an entry that has overlayfs xattrs, which would let an archive redirect lookups and forge whiteouts.
 fn check_xattrs(entry: &Entry) -> Result<()> {
     let own = |name: &[u8]| name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.");
     match entry.xattrs.iter().find(|(name, _)| own(name)) {

@@ -1,4 +1,5 @@
-//! What a build makes: layers, images that live only as long as a step needs them, and in the end an image.
+//! Store operations for builds: adds layers, holds temporary images for the duration of a step, and stores the final
+//! image.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -13,18 +14,18 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, to_json};
 use crate::reference::Reference;
 
-/// A layer and what it is when unpacked.
+/// A layer blob with the digest and size of its uncompressed content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuiltLayer {
-    /// The blob.
+    /// The descriptor of the layer blob.
     pub descriptor: Descriptor,
     /// The digest of the uncompressed archive.
     pub diff_id: Digest,
-    /// Its bytes.
+    /// The size of the uncompressed archive in bytes.
     pub size: u64,
 }
 
-/// An image that only this process knows, as long as this value is there.
+/// A guard for a temporary image, which exists only in this process and only until the guard is dropped.
 pub struct HeldImage {
     store: Arc<Store>,
     id: Digest,
@@ -32,7 +33,7 @@ pub struct HeldImage {
 }
 
 impl HeldImage {
-    /// Its id, by which [`Store::get`] finds it.
+    /// Returns the image ID, which [`Store::get`] accepts.
     pub fn id(&self) -> Digest {
         self.id
     }
@@ -44,11 +45,11 @@ impl Drop for HeldImage {
     }
 }
 
-/// A directory of the store for what is not finished, or nobody needs any more; it goes with this value, and with the next start.
+/// A temporary directory in the store, for unfinished or discarded data. It is removed on drop, or else when the daemon
+/// next starts.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Where it is.
     pub fn path(&self) -> &std::path::Path {
         &self.0
     }
@@ -63,10 +64,7 @@ impl Drop for Scratch {
 }
 
 impl Store {
-    /// A new empty directory beside the store's content.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Creates an empty temporary directory in the store's staging area.
     pub fn scratch(&self) -> Result<Scratch> {
         let number = self.next_scratch.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let path = self.root.join(format!("staging/build-{number}"));
@@ -74,11 +72,11 @@ impl Store {
         Ok(Scratch(path))
     }
 
-    /// Takes a layer in from an archive that `source` reads, and keeps it from collection as long as the lease is there. An
-    /// archive without entries is a layer too: as in Docker, every RUN adds one.
+    /// Stores the archive from `source` as a layer. The returned lease protects the layer from garbage collection. An
+    /// empty archive also becomes a layer, because every `RUN` adds one, as in Docker.
     ///
     /// # Errors
-    /// [`Error::LimitExceeded`], [`Error::InvalidArchive`], [`Error::Io`]; nothing stays then.
+    /// Returns [`Error::LimitExceeded`], [`Error::InvalidArchive`] or [`Error::Io`]. Nothing is stored on error.
     pub fn add_layer(&self, source: impl Read) -> Result<(BuiltLayer, Lease)> {
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let (diff_id, size) = layer.diff.clone().map_err(|reason| Error::document("a layer", reason))?;
@@ -88,10 +86,11 @@ impl Store {
         Ok((built, lease))
     }
 
-    /// As [`Store::add_layer`], of an archive that `write` writes. Returns `None` if it has no entries.
+    /// Like [`Store::add_layer`], but for an archive that `write` produces. Returns `None` if the archive has no
+    /// entries.
     ///
     /// # Errors
-    /// As [`Store::add_layer`]; whatever `write` fails with.
+    /// Returns the errors of [`Store::add_layer`] and of `write`.
     pub fn write_layer(&self, write: impl FnOnce(&mut dyn Write) -> Result<()>) -> Result<Option<(BuiltLayer, Lease)>> {
         let mut writer = io::BufWriter::with_capacity(256 << 10, self.content.writer()?);
         write(&mut writer)?;
@@ -107,11 +106,11 @@ impl Store {
         Ok(Some((built, lease)))
     }
 
-    /// The layers of an image, bottom first.
+    /// Returns the layers of an image, bottom first.
     pub fn layers_of(&self, image: &Image) -> Vec<BuiltLayer> {
         let record = self.find(&image.id.to_string()).ok();
         let sizes = record.map(|(_, record)| self.layer_sizes(&record, image)).unwrap_or_default();
-        // Layers that came for a build alone are in its cache, known by their digests.
+        // Layers that were pulled only for a build are recorded in the build cache, keyed by digest.
         let kept = |digest: &Digest| Some(self.cached(digest)?.0.layer?.size);
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids).enumerate();
         layers
@@ -123,10 +122,10 @@ impl Store {
             .collect()
     }
 
-    /// An image of these layers, which nobody knows yet.
+    /// Builds an in-memory image from `config` and `layers`, without adding it to the store.
     ///
     /// # Errors
-    /// [`Error::InvalidDocument`] if it has too many layers.
+    /// Returns [`Error::InvalidDocument`] if there are too many layers.
     pub fn assemble(config: &ImageConfig, layers: &[BuiltLayer]) -> Result<Image> {
         let mut config = config.clone();
         config.rootfs.diff_ids = layers.iter().map(|layer| layer.diff_id).collect();
@@ -134,12 +133,13 @@ impl Store {
         let id = Digest::of(&bytes);
         let descriptors = layers.iter().map(|layer| layer.descriptor.clone()).collect();
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, bytes.len() as u64), descriptors);
-        // Read back, so that the bounds on manifests hold for this one too.
+        // Parse the manifest again to enforce the usual manifest limits.
         Manifest::parse("image manifest", &to_json("image manifest", &manifest)?)?;
         Ok(Image { id, manifest, config })
     }
 
-    /// Lets [`Store::get`] find `image` by its id as long as the value is there; its content stays too.
+    /// Registers a temporary image. Until the returned guard is dropped, [`Store::get`] finds the image by ID and its
+    /// content is protected from garbage collection.
     pub fn hold(self: &Arc<Store>, image: Image) -> HeldImage {
         let id = image.id;
         let blobs = image.manifest.layers.iter().map(|layer| layer.digest);
@@ -164,10 +164,10 @@ impl Store {
         self.held.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|(image, _)| image.clone())
     }
 
-    /// Makes an image of what a build has made, and names it; returns its id and its manifest's digest.
+    /// Stores the result of a build as an image and tags it with `names`. Returns the image ID and the manifest digest.
     ///
     /// # Errors
-    /// [`Error::TagNeeded`], [`Error::InvalidDocument`], [`Error::Io`].
+    /// Returns [`Error::TagNeeded`] if a name contains a digest, [`Error::InvalidDocument`], or [`Error::Io`].
     pub fn finish_build(
         &self,
         config: &ImageConfig,

@@ -1,8 +1,8 @@
-//! What steps of builds have made, by what they are known by: `build-cache/<key>.json`, one file a step.
+//! The build cache: the result of each build step, stored as `build-cache/<key>.json`.
 //!
-//! A record names a layer, which it keeps from collection. Its file's modification time says when it was last used. A record
-//! that can't be read, or whose layer is gone, is none: the step is done again. Directories that last from build to build
-//! (`RUN --mount=type=cache`) have records, too: `build-mounts/<key>`.
+//! A record references a layer and protects it from garbage collection. The file's mtime is the time of last use. A
+//! record that is unreadable, or whose layer is missing, counts as a cache miss. Cache mounts (`RUN
+//! --mount=type=cache`) also have records, and their data is in `build-mounts/<key>`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -23,44 +23,45 @@ use crate::gc::Holdings;
 use crate::manifest::to_json;
 
 const VERSION: u32 = 1;
-/// Of records that lead to another one.
+/// The `version` of alias records, which point to another record.
 const LEADING: u32 = 2;
-/// Of directories that last.
+/// The `version` of records for cache mounts.
 const MOUNT: u32 = 3;
-/// So much is kept of any disk.
+/// Lower bound of the cache size limit in bytes, regardless of the disk size.
 const CACHE_MIN: u64 = 2 << 30;
 
-/// What one step has made.
+/// The cached result of one build step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheRecord {
     version: u32,
-    /// The step, for people.
+    /// A human-readable description of the step.
     pub description: String,
-    /// The layer; none if nothing changed.
+    /// The layer that the step produced, or `None` if it changed no files.
     pub layer: Option<BuiltLayer>,
-    /// The chain id of the layers with it.
+    /// The chain ID of the layer stack, including this step's layer.
     pub chain: Option<Digest>,
-    /// When it was made: seconds since the epoch.
+    /// Creation time, in seconds since the Unix epoch.
     pub created: i64,
-    /// The key of a step that takes the same content, whatever that was made by: it has made the same.
+    /// The cache key of an equivalent step. That step has the same input content, however it was produced, and
+    /// therefore the same result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same: Option<Key>,
 }
 
 impl CacheRecord {
-    /// A record of a step.
+    /// Creates a record for a build step.
     pub fn new(description: String, layer: Option<BuiltLayer>, chain: Option<Digest>, created: i64) -> CacheRecord {
         CacheRecord { version: VERSION, description, layer, chain, created, same: None }
     }
 
-    /// A record that leads to that of the step `same`.
+    /// Returns an alias record that points to the record with the key `same`.
     #[must_use]
     pub fn leading(&self, same: Key) -> CacheRecord {
         let description = self.description.clone();
         CacheRecord { version: LEADING, same: Some(same), ..CacheRecord::new(description, None, None, self.created) }
     }
 
-    /// Whether it is of a directory that lasts from build to build.
+    /// Returns whether this record describes a cache mount (`RUN --mount=type=cache`).
     pub fn is_mount(&self) -> bool {
         self.version == MOUNT
     }
@@ -70,16 +71,15 @@ impl CacheRecord {
     }
 }
 
-/// A record as it is listed.
+/// A build cache record with its key, size and time of last use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheEntry {
-    /// What the step is known by.
+    /// The step's cache key.
     pub key: Key,
-    /// What it has made.
     pub record: CacheRecord,
-    /// When it was last used: seconds since the epoch.
+    /// Time of last use, in seconds since the Unix epoch.
     pub used: i64,
-    /// The bytes of its layer, or of its directory's files.
+    /// Size in bytes of the layer, or of the files in the cache mount.
     pub size: u64,
 }
 
@@ -92,11 +92,8 @@ impl Store {
         self.root.join("build-mounts")
     }
 
-    /// Where the directory `id` is that lasts from build to build (`RUN --mount=type=cache`). It stays as long as the lease does; who
-    /// finds none there makes it.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns the directory of the cache mount `id` (`RUN --mount=type=cache`), and a lease that protects it from
+    /// pruning. The caller creates the directory if it does not exist.
     pub fn cache_mount(&self, id: &str, now: i64) -> Result<(PathBuf, Lease)> {
         let key = Digest::of(id.as_bytes());
         let lease = self.lease([key]);
@@ -107,10 +104,7 @@ impl Store {
         Ok((self.cache_mounts().join(key.hex()), lease))
     }
 
-    /// Removes all of them, whoever uses them.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Removes the directories of all cache mounts, even those in use.
     pub fn remove_cache_mounts(&self) -> Result<()> {
         crate::snapshot::remove_tree(&self.cache_mounts())
     }
@@ -119,7 +113,8 @@ impl Store {
         self.cache_dir().join(format!("{}.json", key.hex()))
     }
 
-    /// What the step of this key has made, if its layer is still here; it stays as long as the lease does.
+    /// Looks up the cached result of a step, following an alias. Returns `None` if the record or its layer is missing.
+    /// The lease protects the layer from garbage collection.
     pub fn cached(&self, key: &Key) -> Option<(CacheRecord, Lease)> {
         let record = match self.used(key)? {
             CacheRecord { version: LEADING, same: Some(same), .. } => {
@@ -135,23 +130,20 @@ impl Store {
         is_here.then_some((record, lease))
     }
 
-    /// Reads a record, and notes that it was used.
+    /// Reads a record and updates its time of last use.
     fn used(&self, key: &Key) -> Option<CacheRecord> {
         let path = self.cache_path(key);
         let record = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
-        // When it was last used matters only to who prunes.
+        // The time of last use only affects pruning, so errors are ignored.
         let _ = File::options().append(true).open(&path).and_then(|file| file.set_modified(SystemTime::now()));
         Some(record)
     }
 
-    /// Remembers what a step has made.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Stores the result of a build step in the cache.
     pub fn remember(&self, key: &Key, record: &CacheRecord) -> Result<()> {
         let dir = self.cache_dir();
         let path = self.cache_path(key);
-        // Several may have the same to say at once.
+        // Use a unique temporary name, because concurrent builds may write the same record.
         let number = self.next_scratch.fetch_add(1, Ordering::Relaxed);
         let staged = self.root.join(format!("staging/cache-{number}"));
         let failed = |error| Error::io("write", path.display(), error);
@@ -160,12 +152,15 @@ impl Store {
         fs::rename(&staged, &path).map_err(failed)
     }
 
-    /// Takes over the layer that a step has made elsewhere, all of `source`, unless it is here already; the record's size is found out.
+    /// Imports a cache record from an external cache. Reads the layer from `source` unless the store already has it,
+    /// and fills in the layer's uncompressed size.
     ///
     /// # Errors
-    /// [`Error::DigestMismatch`] and whatever else is wrong with the layer; nothing is remembered then.
+    /// Returns [`Error::DigestMismatch`] or another error if the layer is invalid. The record is not stored in that
+    /// case.
     pub fn take_step(&self, key: &Key, mut record: CacheRecord, source: impl Read) -> Result<()> {
-        // Not the lock: `source` comes at the speed of whoever sends it, and nothing could be collected meanwhile.
+        // Use a lease rather than the lock: `source` may be slow, and the lock would block garbage collection
+        // meanwhile.
         let _lease = self.lease(record.digests());
         if let Some(layer) = &mut record.layer {
             let facts = match self.known_layer(&layer.descriptor).ok().flatten() {
@@ -179,10 +174,7 @@ impl Store {
         self.remember(key, &record)
     }
 
-    /// All records, the most recently used first.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns all build cache records, most recently used first.
     pub fn cache(&self) -> Result<Vec<CacheEntry>> {
         let mut entries = self.cache_records()?;
         for entry in entries.iter_mut().filter(|entry| entry.record.is_mount()) {
@@ -191,7 +183,7 @@ impl Store {
         Ok(entries)
     }
 
-    /// The same without the sizes of directories, which would have to be found out.
+    /// Returns all build cache records without computing the sizes of cache mounts, which requires a directory walk.
     fn cache_records(&self) -> Result<Vec<CacheEntry>> {
         let dir = self.cache_dir();
         let failed = |error| Error::io("read", dir.display(), error);
@@ -216,10 +208,8 @@ impl Store {
         Ok(entries)
     }
 
-    /// The records used last that have together no more than `bytes`; one that is too large for the rest makes way.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Returns the keys of the most recently used records whose total size is at most `bytes`. A record that exceeds
+    /// the remaining budget is skipped.
     pub fn recent_cache(&self, bytes: u64) -> Result<BTreeSet<Key>> {
         let mut sum = 0u64;
         let fits = |entry: &CacheEntry| {
@@ -231,11 +221,7 @@ impl Store {
         Ok(self.cache()?.into_iter().filter(fits).map(|entry| entry.key).collect())
     }
 
-    /// Forgets what was used longest ago once all records together have more than a tenth of the file system, and more than
-    /// two gigabytes.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Evicts the least recently used records if the cache exceeds both 10% of the filesystem and 2 GiB.
     pub fn trim_cache(&self) -> Result<()> {
         let disk = rustix::fs::statvfs(&self.root).map_err(|error| Error::io("look at", self.root.display(), error))?;
         let most = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
@@ -246,13 +232,11 @@ impl Store {
         Ok(())
     }
 
-    /// Forgets the records that `goes` takes, but for directories that a RUN has, and the layers that nothing holds any more; returns
-    /// what went.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Removes the records that `goes` selects, except cache mounts that a `RUN` is using, and then the layers that are
+    /// no longer referenced. Returns the removed records.
     pub fn prune_cache(&self, goes: impl Fn(&CacheEntry) -> bool) -> Result<Vec<CacheEntry>> {
-        // Files of directories are counted before, and removed after, all others wait.
+        // Cache mounts are measured before the lock is taken and deleted after it is released, so that other operations
+        // do not wait for that.
         let mut gone: Vec<CacheEntry> = self.cache()?.into_iter().filter(goes).collect();
         let trash = self.trash();
         let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);
@@ -269,14 +253,14 @@ impl Store {
         Ok(gone)
     }
 
-    /// What the records keep.
+    /// Returns the blobs and snapshots that the cache records reference.
     pub(super) fn cache_holdings(&self) -> Result<Holdings> {
         let digests: BTreeSet<Digest> = self.cache_records()?.iter().flat_map(|entry| entry.record.digests()).collect();
         Ok(Holdings { blobs: digests.clone(), snapshots: digests })
     }
 }
 
-/// What is gone already needs no removal.
+/// Treats a `NotFound` error as success.
 fn or_gone(done: io::Result<()>) -> io::Result<()> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

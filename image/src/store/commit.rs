@@ -1,4 +1,4 @@
-//! `commit`: what a container has changed becomes a layer over its image's.
+//! `commit`: creates an image by adding a container's changes as a layer on top of its image.
 
 use std::io::Read;
 use std::sync::PoisonError;
@@ -13,30 +13,32 @@ use crate::manifest::{Descriptor, History, ImageConfig, MEDIA_CONFIG, MEDIA_MANI
 use crate::reference::Reference;
 use crate::rfc3339;
 
-/// What `commit` says besides the container's changes.
+/// Options for `commit`.
 #[derive(Clone, Debug, Default)]
 pub struct CommitOptions {
-    /// The name of the image; none leaves it untagged.
+    /// The name of the new image. `None` leaves it untagged.
     pub name: Option<Reference>,
-    /// Who made it.
+    /// The author of the new image.
     pub author: Option<String>,
     /// The commit message.
     pub message: Option<String>,
-    /// How the container runs, which is how the image's containers will.
+    /// The container's run configuration, which becomes that of the new image.
     pub config: RunConfig,
-    /// Dockerfile instructions over that, in order.
+    /// Dockerfile instructions to apply to `config`, in order.
     pub changes: Vec<String>,
-    /// What the container ran, for the history.
+    /// The container's command, recorded in the image history.
     pub created_by: String,
-    /// Seconds since the epoch.
+    /// The current time, in seconds since the Unix epoch.
     pub now: i64,
 }
 
 impl Store {
-    /// Makes an image of `parent` and one more layer, an uncompressed archive; one without entries is left out.
+    /// Creates an image from `parent` and one more layer, given as an uncompressed archive. An empty archive adds no
+    /// layer.
     ///
     /// # Errors
-    /// [`Error::InvalidChange`] before anything is read; what is wrong with the archive; nothing stays then.
+    /// Returns [`Error::InvalidChange`] before reading the archive, or an error if the archive is invalid. Nothing is
+    /// stored on error.
     pub fn commit(&self, parent: &Image, layer: impl Read, options: CommitOptions) -> Result<Digest> {
         let CommitOptions { name, author, message, config: mut run, changes, created_by, now } = options;
         changes.iter().try_for_each(|change| apply_change(&mut run, change))?;
@@ -88,7 +90,7 @@ impl Store {
         let id = Digest::of(&bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, bytes.len() as u64), layers);
         let manifest = to_json("image manifest", &manifest)?;
-        // Read back, so that the bounds on manifests hold for this one too.
+        // Parse the manifest again to enforce the usual manifest limits.
         Manifest::parse("image manifest", &manifest)?;
         layer.map_or(Ok(()), |layer| self.publish(layer.blob))?;
         self.content.put(&bytes)?;

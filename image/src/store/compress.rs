@@ -1,4 +1,4 @@
-//! Layers that were never compressed, such as those of imported images, before they go to a registry.
+//! Compresses uncompressed layers, such as those of imported images, before they are pushed to a registry.
 
 use std::io::{self, Write};
 use std::sync::PoisonError;
@@ -13,12 +13,12 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, MEDIA_LAYER_GZIP, to_json};
 
 impl Store {
-    /// Compresses the layers of the image `id` that aren't yet; the image gets the manifest that follows, and keeps the
-    /// one before with its layers, which services may name. The same layers always give the same bytes, so that a
-    /// registry that has them is found to have them.
+    /// Compresses the uncompressed layers of the image `id` and gives the image a new manifest. The old manifest and
+    /// its layers are retained, because services may reference them. Compression is deterministic, so layers that a
+    /// registry already has are recognized.
     ///
     /// # Errors
-    /// As [`Store::get`]; [`Error::Io`].
+    /// Returns the errors of [`Store::get`], or [`Error::Io`].
     pub(crate) fn compress(&self, id: &Digest) -> Result<()> {
         let (mut image, descriptor, _bytes) = self.with_manifest(&id.to_string())?;
         if !image.manifest.layers.iter().any(Descriptor::is_plain_layer) {

@@ -1,4 +1,4 @@
-//! `history`: how an image was made, layer by layer.
+//! `image history`: lists the steps that built an image.
 
 use super::{Image, Store};
 use crate::catalog::{Record, familiar};
@@ -6,27 +6,27 @@ use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::History;
 
-/// One step of an image's history, the last one first.
+/// One step in an image's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
-    /// The image, at its last step; the steps before are no images here.
+    /// The image ID. Set only for the last step, because earlier steps are not stored as images.
     pub id: Option<Digest>,
-    /// RFC 3339, or empty.
+    /// Creation time in RFC 3339 format, or empty if unknown.
     pub created: String,
     pub created_by: String,
-    /// Uncompressed bytes of the layer that the step made; 0 if it made none.
+    /// Uncompressed size in bytes of the step's layer, or 0 if the step created no layer.
     pub size: u64,
     pub comment: String,
-    /// Familiar names of the image, at its last step.
+    /// The image's tags in familiar (short) form. Set only for the last step.
     pub tags: Vec<String>,
 }
 
 impl Store {
-    /// The steps of the image that `text` means, the last one first. Layers that its history doesn't tell of come as
-    /// steps without words.
+    /// Returns the history of the image identified by `text`, newest step first. Layers that the config's history does
+    /// not mention are listed as steps without a description.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// Returns the errors of [`Store::get`].
     pub fn history(&self, text: &str) -> Result<Vec<HistoryEntry>> {
         let (id, record) = self.find(text)?;
         let image = self.read_image(id, &record)?;
@@ -45,7 +45,8 @@ impl Store {
         Ok(steps)
     }
 
-    /// The uncompressed bytes of each layer, bottom first; the bytes as stored where the record is of before that was kept.
+    /// Returns the uncompressed size of each layer, bottom first. Falls back to the blob sizes for old records that
+    /// lack this information.
     pub(super) fn layer_sizes(&self, record: &Record, image: &Image) -> Vec<u64> {
         if record.layer_sizes.len() == image.manifest.layers.len() {
             return record.layer_sizes.clone();

@@ -1,4 +1,4 @@
-//! `image import`: a root filesystem tar becomes an image of one layer.
+//! `image import`: creates a single-layer image from a tar archive of a root filesystem.
 
 use std::io::Read;
 
@@ -12,28 +12,29 @@ use crate::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
 use crate::reference::Reference;
 use crate::rfc3339;
 
-/// What `image import` says besides the archive.
+/// Options for `image import`.
 #[derive(Clone, Debug, Default)]
 pub struct ImportOptions {
-    /// The name of the image; none leaves it untagged.
+    /// The name of the new image. `None` leaves it untagged.
     pub name: Option<Reference>,
-    /// Dockerfile instructions, in order.
+    /// Dockerfile instructions to apply to the image config, in order.
     pub changes: Vec<String>,
     /// The commit message.
     pub message: Option<String>,
-    /// What the image is for; none means this node's platform.
+    /// The image's platform. Defaults to this node's platform.
     pub platform: Option<Platform>,
-    /// Where the archive came from, for the history: a file's name or `-`.
+    /// The archive's origin, recorded in the image history: a file name or `-`.
     pub source: String,
-    /// Seconds since the epoch.
+    /// The current time, in seconds since the Unix epoch.
     pub now: i64,
 }
 
 impl Store {
-    /// Imports a tar (plain, or of gzip, zstd, xz or bzip2) from `source` and returns the image's id.
+    /// Imports a tar archive (uncompressed, gzip, zstd, xz or bzip2) from `source` and returns the image ID.
     ///
     /// # Errors
-    /// [`Error::InvalidChange`] before anything is read; what is wrong with the archive; nothing stays then.
+    /// Returns [`Error::InvalidChange`] before reading the archive, or an error if the archive is invalid. Nothing is
+    /// stored on error.
     pub fn import(&self, source: impl Read, options: &ImportOptions) -> Result<Digest> {
         let mut run = RunConfig::default();
         options.changes.iter().try_for_each(|change| apply_change(&mut run, change))?;
@@ -63,7 +64,8 @@ impl Store {
         self.add_image(vec![layer], &config, options.name.as_ref(), options.now)
     }
 
-    /// Walks a layer's entries, so that what is no archive is refused at import and not at the first run.
+    /// Reads all entries of a layer, so that an invalid archive is rejected at import rather than when the image is
+    /// first run.
     fn check_layer(&self, blob: &crate::content::StagedBlob) -> Result<()> {
         let decoder = Decoder::detect(blob.open()?).map_err(|error| Error::io("read", "the archive", error))?;
         let mut tar = TarReader::new(Limited::new(decoder, self.limits.bytes, "bytes"), self.limits);

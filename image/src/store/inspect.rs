@@ -1,4 +1,4 @@
-//! `image ls` and `image inspect`.
+//! The data behind `image ls` and `image inspect`.
 
 use serde::Serialize;
 
@@ -9,23 +9,23 @@ use crate::error::Result;
 use crate::manifest::{History, ImageConfig, RunConfig};
 use crate::rfc3339;
 
-/// One line of `image ls`.
+/// One row of `image ls`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageSummary {
     pub id: Digest,
-    /// Familiar `name:tag`; empty for a dangling image.
+    /// `name:tag` references in familiar (short) form. Empty for a dangling image.
     pub repo_tags: Vec<String>,
-    /// Familiar `name@digest`.
+    /// `name@digest` references in familiar (short) form.
     pub repo_digests: Vec<String>,
-    /// RFC 3339; when the image was made, which may be empty.
+    /// Creation time in RFC 3339 format, or empty if unknown.
     pub created: String,
-    /// Uncompressed bytes of all layers.
+    /// Total uncompressed size of all layers, in bytes.
     pub size: u64,
     pub labels: std::collections::BTreeMap<String, String>,
 }
 
-/// `image inspect`, with Docker's keys.
+/// The output of `image inspect`, with Docker's JSON keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageDetails {
@@ -41,40 +41,41 @@ pub struct ImageDetails {
     pub variant: Option<String>,
     pub os: String,
     pub size: u64,
-    /// Uncompressed bytes of each layer, bottom first; Docker shows them by `system df`.
+    /// Uncompressed size of each layer in bytes, bottom first. Not serialized, because Docker shows it only in `system
+    /// df`.
     #[serde(skip)]
     pub layer_sizes: Vec<u64>,
     #[serde(rename = "RootFS")]
     pub root_fs: RootFsDetails,
     pub metadata: ImageMetadata,
-    /// Docker shows it by `image history`.
+    /// Not serialized, because Docker shows it only in `image history`.
     #[serde(skip)]
     pub history: Vec<History>,
 }
 
-/// Docker's `RootFS`.
+/// The `RootFS` object in Docker's `image inspect` output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RootFsDetails {
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Diff ids, bottom first.
+    /// Diff IDs of the layers, bottom first.
     pub layers: Vec<Digest>,
 }
 
-/// Docker's `Metadata`.
+/// The `Metadata` object in Docker's `image inspect` output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageMetadata {
-    /// RFC 3339; when the image came to this node or last got a name.
+    /// When the image was last tagged, or else added to this node, in RFC 3339 format.
     pub last_tag_time: String,
 }
 
 impl Store {
-    /// All images, by id; without those that go meanwhile.
+    /// Lists all images, sorted by ID. Skips images that are removed concurrently.
     ///
     /// # Errors
-    /// What is wrong with an image's documents on disk.
+    /// Returns an error if the stored manifest or config of an image is invalid.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
         let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
         let summary = |(id, record): (Digest, Record)| {
@@ -91,15 +92,16 @@ impl Store {
         records.into_iter().filter_map(|(id, record)| self.unless_gone(&id, summary((id, record)))).collect()
     }
 
-    /// What came of reading the image `id`; nothing if that failed because the image has been removed.
+    /// Passes through the result of reading the image `id`, or returns `None` if the read failed because the image has
+    /// been removed.
     pub fn unless_gone<T, E>(&self, id: &Digest, read: Result<T, E>) -> Option<Result<T, E>> {
         Some(read).filter(|read| read.is_ok() || self.locked().get(id).is_some())
     }
 
-    /// All about the image that `text` means.
+    /// Returns the details of the image identified by `text`.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// Returns the errors of [`Store::get`].
     pub fn inspect(&self, text: &str) -> Result<ImageDetails> {
         let (id, record) = self.find(text)?;
         let image = self.read_image(id, &record)?;

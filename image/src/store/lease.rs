@@ -1,4 +1,5 @@
-//! What running work needs and the catalog doesn't name yet: garbage collection leaves it alone.
+//! Leases protect content from garbage collection while an operation needs it and the catalog does not reference it
+//! yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::Store;
 use crate::digest::Digest;
 
-/// Counts who needs which blobs and snapshots.
+/// Reference counts of leased blobs and snapshots.
 #[derive(Default)]
 pub(super) struct Leases {
     counts: Mutex<BTreeMap<Digest, usize>>,
@@ -22,17 +23,18 @@ impl Leases {
     }
 }
 
-/// Blobs and snapshots that stay as long as this value does.
+/// A guard that protects blobs and snapshots from garbage collection until it is dropped.
 pub struct Lease {
     leases: Arc<Leases>,
     digests: BTreeSet<Digest>,
 }
 
 impl Store {
-    /// Keeps `digests` (of blobs, and chain ids of snapshots) from collection, whether they are there yet or not. What is
-    /// found there afterwards stays there.
+    /// Protects `digests` (blob digests and snapshot chain IDs) from garbage collection, whether or not they exist yet.
+    /// Content that is found after this call remains until the lease is dropped.
     pub fn lease(&self, digests: impl IntoIterator<Item = Digest>) -> Lease {
-        // A collection that runs has read the leases: it must be over before anyone looks for what he leased.
+        // A running garbage collection has already read the leases, so wait for it to finish before the caller looks
+        // for the leased content.
         let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
         let digests: BTreeSet<Digest> = digests.into_iter().collect();
         let mut counts = self.leases.locked();

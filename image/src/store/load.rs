@@ -1,7 +1,8 @@
-//! `image load`: OCI layouts and `docker save` archives, old and new.
+//! `image load`: loads OCI layouts and both old and new `docker save` archives.
 //!
-//! Every file of the archive is staged (hashed, fsynced, not yet named) while it streams by, because the documents that
-//! say what the files are may come last. Only what complete, verified images need is published; the rest is dropped.
+//! Every file in the archive is staged (hashed and fsynced, but not published) as it is streamed, because the manifests
+//! that describe the files may come last. Only the files of complete, verified images are published. The rest are
+//! discarded.
 
 pub(crate) mod docker;
 pub(crate) mod oci;
@@ -19,43 +20,43 @@ use crate::error::{Error, Result};
 use crate::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, Manifest, Platform};
 use crate::reference::Reference;
 
-/// The most files of an image archive: layers and documents of a few hundred images.
+/// Maximum number of files in an image archive. Enough for the layers, manifests and configs of a few hundred images.
 const FILE_LIMIT: u64 = 20_000;
-/// The most bytes of documents that are read from one archive. Indexes can list the same document many times at every
-/// level, so a small archive could otherwise cost unbounded time and memory.
+/// Maximum total bytes of manifests, indexes and configs read from one archive. Indexes can list the same document many
+/// times at every level, so a small archive could otherwise cost unbounded time and memory.
 const READ_LIMIT: u64 = 128 << 20;
-/// The least that one document counts towards [`READ_LIMIT`], in bytes.
+/// Minimum number of bytes that each document counts towards [`READ_LIMIT`].
 const READ_MINIMUM: u64 = 4 << 10;
-/// The most symlinks followed from one name of an archive to a file.
+/// Maximum number of links followed to resolve one file name in an archive.
 const LINK_LIMIT: usize = 8;
 
-/// An image that was loaded.
+/// An image that was loaded from an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded {
     pub id: Digest,
-    /// Familiar `name:tag`; empty if the archive names none.
+    /// `name:tag` references in familiar (short) form. Empty if the archive gives the image no name.
     pub names: Vec<String>,
 }
 
-/// An image found whole in an archive.
+/// A complete, verified image found in an archive.
 pub(crate) struct Candidate {
     id: Digest,
     pub(crate) manifest: Descriptor,
-    /// The manifest's bytes; written anew for `docker save` archives, which have none.
+    /// The serialized manifest. Generated for `docker save` archives, which contain none.
     pub(crate) manifest_bytes: Vec<u8>,
     blobs: Vec<Digest>,
-    /// Uncompressed bytes of its layers, bottom first.
+    /// Uncompressed size of each layer in bytes, bottom first.
     sizes: Vec<u64>,
     pub(crate) names: Vec<Reference>,
 }
 
 impl Store {
-    /// Loads all images for `platform` from an archive (a tar, plain or of gzip, zstd, xz or bzip2) and returns them with their
-    /// names. `now` is in seconds since the epoch.
+    /// Loads all images for `platform` from a tar archive (uncompressed, gzip, zstd, xz or bzip2) and returns them with
+    /// their names. `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// [`Error::NoPlatform`] naming the platforms there are, mismatched digests, truncated or malformed archives; no image
-    /// is added then, not even one of several.
+    /// Returns [`Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a truncated or
+    /// malformed archive. On error, none of the archive's images is added.
     pub fn load(&self, source: impl Read, platform: &Platform, now: i64) -> Result<Vec<Loaded>> {
         let files = Files::stage(&self.content, source, self.limits)?;
         let candidates = match files.is_layout()? {
@@ -91,7 +92,7 @@ impl Store {
     }
 }
 
-/// The archive's files by name and by digest.
+/// The staged files of an image archive, indexed by name and by digest.
 #[derive(Default)]
 pub(crate) struct Files {
     names: HashMap<String, Digest>,
@@ -102,10 +103,11 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Takes in all files of an archive, compressed as for [`Store::load`], none of which has a name in `content` yet.
+    /// Stages all files of an archive without publishing them in `content`. Accepts the same compressions as
+    /// [`Store::load`].
     ///
     /// # Errors
-    /// [`Error::LimitExceeded`], truncated or malformed archives; nothing stays then.
+    /// Returns [`Error::LimitExceeded`], or an error for a truncated or malformed archive. Nothing is stored on error.
     pub(crate) fn stage(content: &ContentStore, source: impl Read, limits: Limits) -> Result<Files> {
         let decoder =
             familiar(source).and_then(Decoder::detect).map_err(|error| Error::io("read", "the archive", error))?;
@@ -127,10 +129,10 @@ impl Files {
         Ok(files)
     }
 
-    /// Whether the archive is an OCI layout; else it is one of `docker save`.
+    /// Returns `true` for an OCI layout and `false` for a `docker save` archive.
     ///
     /// # Errors
-    /// [`Error::InvalidArchive`] if it is neither.
+    /// Returns [`Error::InvalidArchive`] if the archive is neither.
     pub(crate) fn is_layout(&self) -> Result<bool> {
         let is_layout = self.has("oci-layout") && self.has("index.json");
         match is_layout || self.has("manifest.json") {
@@ -141,10 +143,7 @@ impl Files {
         }
     }
 
-    /// Gives all files their names in `content`.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Publishes all staged files in `content`.
     pub(crate) fn publish(self, content: &ContentStore) -> Result<()> {
         self.blobs.into_values().try_for_each(|file| content.publish(file.blob))
     }
@@ -169,7 +168,7 @@ impl Files {
         self.find(name).is_some()
     }
 
-    /// The file `name`, through links.
+    /// Finds the file `name`, following links.
     fn find(&self, name: &str) -> Option<&Ingested> {
         let mut name = normal_name(b"", name.as_bytes())?;
         for _ in 0..LINK_LIMIT {
@@ -181,7 +180,7 @@ impl Files {
         None
     }
 
-    /// The content of the document `name`.
+    /// Reads the JSON document `name`.
     fn document(&self, name: &str) -> Result<Vec<u8>> {
         let file = self.find(name).ok_or_else(|| Error::archive(format!("it has no {name}")))?;
         self.read(file)
@@ -197,7 +196,7 @@ impl Files {
         Ok(bytes)
     }
 
-    /// The blob that `descriptor` names: the file at its place in the layout, verified.
+    /// Finds the blob for `descriptor` at its path in the OCI layout, and verifies its digest and size.
     fn blob(&self, descriptor: &Descriptor) -> Result<&Ingested> {
         let name = format!("blobs/sha256/{}", descriptor.digest.hex());
         let file = self.find(&name).ok_or_else(|| Error::archive(format!("it has no blob {}", descriptor.digest)))?;
@@ -211,7 +210,7 @@ impl Files {
         Ok(file)
     }
 
-    /// Checks config and layers of `manifest` against each other and makes a candidate of them.
+    /// Verifies the layers of `manifest` against the diff IDs in `config`, and returns the image.
     fn candidate(
         &self,
         manifest_bytes: Vec<u8>,
@@ -243,7 +242,8 @@ impl Files {
     }
 }
 
-/// `path` seen from `dir`, without `.`, `..` and empty components; `None` if it leads out or isn't UTF-8.
+/// Resolves `path` relative to `dir`, removing `.`, `..` and empty components. Returns `None` if the path escapes the
+/// archive or is not UTF-8.
 fn normal_name(dir: &[u8], path: &[u8]) -> Option<String> {
     let from = if path.starts_with(b"/") { &b""[..] } else { dir };
     let mut parts: Vec<&[u8]> = Vec::new();

@@ -1,7 +1,7 @@
-//! The image store of a node: what the agent calls.
+//! A node's image store, used by the agent.
 //!
-//! One process owns the directory (a lock file holds the others off). Changes to the catalog are one atomic rename of
-//! `index.json`; content is published before the catalog names it, so a crash at any step leaves only garbage, which
+//! One process owns the directory, enforced by a lock file. Each catalog change is one atomic rename of `index.json`.
+//! Content is published before the catalog references it, so a crash at any step leaves only garbage, which
 //! [`Store::collect`] removes. `staging/` is emptied when the store is opened.
 
 mod build;
@@ -55,35 +55,36 @@ use crate::reference::Reference;
 use crate::rootfs::MergedRoot;
 use crate::snapshot::{Layer, Snapshots, Unpacked, Unpacker, remove_tree};
 
-/// Images of one node. All methods may be called from several threads.
+/// The images of one node. All methods are thread-safe.
 pub struct Store {
     root: PathBuf,
     content: Arc<ContentStore>,
     snapshots: Snapshots,
     limits: Limits,
     catalog: Mutex<Catalog>,
-    /// Counts changes of it.
+    /// Counter that is incremented on every catalog change.
     changes: watch::Sender<u64>,
-    /// Taken shared while the catalog comes to name content, and alone to collect garbage; by nobody for long.
+    /// Read-locked while adding content to the catalog, and write-locked during garbage collection. Must only be held
+    /// briefly.
     collecting: RwLock<()>,
-    /// What work that takes longer than anyone should hold that lock still needs.
+    /// Protects content from garbage collection during operations that take too long to hold the lock.
     leases: Arc<lease::Leases>,
-    /// Images that a build needs for the time of one step, and how often.
+    /// Temporary images that a build needs for one step, with their reference counts.
     held: Mutex<BTreeMap<Digest, (Image, usize)>>,
     next_scratch: AtomicU64,
     _lock: File,
 }
 
-/// An image with its documents.
+/// An image with its manifest and config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// The config's digest.
+    /// The digest of the image config.
     pub id: Digest,
     pub manifest: Manifest,
     pub config: ImageConfig,
 }
 
-/// What a collection removed.
+/// The number of blobs and snapshots that garbage collection removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
     pub blobs: usize,
@@ -91,18 +92,15 @@ pub struct Collected {
 }
 
 impl Store {
-    /// Opens or makes the store in `data_dir/image`, with default [`Limits`].
+    /// Opens the store in `data_dir/image` with default [`Limits`], creating it if necessary.
     ///
     /// # Errors
-    /// [`Error::StoreBusy`] if another process has it open, [`Error::StoreVersion`], [`Error::Io`].
+    /// Returns [`Error::StoreBusy`] if another process has the store open, [`Error::StoreVersion`], or [`Error::Io`].
     pub fn open(data_dir: &Path) -> Result<Store> {
         Store::open_with(data_dir, Limits::default())
     }
 
-    /// Opens or makes the store with bounds for the archives it takes.
-    ///
-    /// # Errors
-    /// As [`Store::open`].
+    /// Like [`Store::open`], but with custom limits for the archives that the store accepts.
     pub fn open_with(data_dir: &Path, limits: Limits) -> Result<Store> {
         let root = data_dir.join("image");
         crate::permissions::ensure_dir(&root, 0o700).map_err(|error| Error::io("create", root.display(), error))?;
@@ -140,10 +138,11 @@ impl Store {
         })
     }
 
-    /// The image that `text` (name, id, id prefix, digest) means.
+    /// Returns the image identified by `text`: a name, ID, ID prefix or digest.
     ///
     /// # Errors
-    /// [`Error::NoSuchImage`], [`Error::AmbiguousId`], or what is wrong with its documents on disk.
+    /// Returns [`Error::NoSuchImage`] or [`Error::AmbiguousId`], or an error if the stored manifest or config is
+    /// invalid.
     pub fn get(&self, text: &str) -> Result<Image> {
         if let Some(held) = self.held_image(text) {
             return Ok(held);
@@ -152,10 +151,10 @@ impl Store {
         self.read_image(id, &record)
     }
 
-    /// The image that has this digest, of its manifest or at a registry, under whatever name.
+    /// Returns the image with this manifest digest or registry digest, regardless of its name.
     ///
     /// # Errors
-    /// [`Error::NoSuchImage`], or what is wrong with its documents on disk.
+    /// Returns [`Error::NoSuchImage`], or an error if the stored manifest or config is invalid.
     pub fn by_digest(&self, digest: &Digest) -> Result<Image> {
         let found = {
             let catalog = self.locked();
@@ -166,20 +165,20 @@ impl Store {
         self.read_image(id, &record)
     }
 
-    /// As [`Catalog::latest`].
+    /// Returns up to `most` digests of the most recently tagged images. See [`Catalog::latest`].
     pub fn latest(&self, most: usize) -> BTreeSet<Digest> {
         self.locked().latest(most)
     }
 
-    /// Counts changes of images and their names.
+    /// Subscribes to a counter that is incremented whenever images or their tags change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Makes `name` mean the image that `source` means, from `now` on (seconds since the epoch).
+    /// Tags the image identified by `source` as `name`. `now` is the tag time, in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// As [`Catalog::resolve`] and [`Catalog::tag`]; [`Error::Io`].
+    /// Returns the errors of [`Catalog::resolve`] and [`Catalog::tag`], or [`Error::Io`].
     pub fn tag(&self, source: &str, name: &Reference, now: i64) -> Result<()> {
         self.change(|catalog| {
             let (id, whole) = (catalog.resolve(source)?, catalog.whole(source));
@@ -190,23 +189,23 @@ impl Store {
         })
     }
 
-    /// The image's lower directories for overlayfs, top first. They exist only after [`Store::prepare`].
+    /// Returns the image's overlayfs lower directories, top first. They exist only after [`Store::prepare`].
     pub fn lower_dirs(&self, image: &Image) -> Vec<PathBuf> {
         let chain = chain_ids(&image.config.rootfs.diff_ids);
         chain.iter().rev().map(|chain_id| self.snapshots.dir(chain_id)).collect()
     }
 
-    /// Unpacks the layers that aren't unpacked yet; returns the lower directories, top first.
+    /// Unpacks the image's layers that are not unpacked yet, and returns the lower directories, top first.
     ///
     /// # Errors
-    /// What is wrong with a layer; no half-made snapshot stays.
+    /// Returns an error if a layer is invalid. No partial snapshot is left behind.
     pub fn prepare(&self, image: &Image, unpacker: &Unpacker) -> Result<Vec<PathBuf>> {
         self.unpacking(image, unpacker).try_for_each(|unpacked| unpacked.map(drop))?;
         Ok(self.lower_dirs(image))
     }
 
-    /// Each step unpacks a layer, from the bottom, unless it is unpacked already; none is to follow an error. Nothing of the image
-    /// is collected meanwhile.
+    /// Returns an iterator that unpacks one layer per step, bottom first, and skips layers that are already unpacked.
+    /// Do not continue after an error. The iterator protects the image's content from garbage collection.
     fn unpacking(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<Option<Unpacked>>> {
         let diff_ids = &image.config.rootfs.diff_ids;
         let lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest).chain(chain_ids(diff_ids)));
@@ -226,23 +225,25 @@ impl Store {
         })
     }
 
-    /// The merged view of a prepared image, for lookups and copies without a mount.
+    /// Returns the merged view of a prepared image, for lookups and copies without a mount.
     pub fn merged_root(&self, image: &Image) -> MergedRoot {
         MergedRoot::new(self.lower_dirs(image))
     }
 
-    /// Deletes blobs and snapshots that no image holds. `in_use` are the ids of snapshots in containers' overlay mounts.
+    /// Deletes the blobs and snapshots that no image references. `in_use` holds the IDs of the snapshots that
+    /// containers have mounted.
     ///
     /// # Errors
-    /// [`Error::Io`]; what was not deleted goes the next time. If an image's documents can't be read, nothing is deleted.
+    /// Returns [`Error::Io`], in which case the remaining garbage is deleted by the next run. If an image's manifest or
+    /// config cannot be read, nothing is deleted.
     pub fn collect(&self, in_use: &BTreeSet<Digest>) -> Result<Collected> {
         let trash = self.trash();
         let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);
         self.sweep(in_use, &trash)
     }
 
-    /// As [`Store::collect`], for who holds the lock already. What goes is only moved into `trash`, which must outlast the lock:
-    /// each start of a container waits for that.
+    /// Like [`Store::collect`], for callers that already hold the write lock. Garbage is only moved into `trash`. Drop
+    /// `trash` after releasing the lock, because every container start waits for that lock.
     fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<Collected> {
         let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut images = Vec::with_capacity(records.len());
@@ -264,18 +265,19 @@ impl Store {
         let blobs = self.content.list()?.into_iter().collect();
         let snapshots = self.snapshots.list()?.into_iter().collect();
         let plan = gc::plan(&images, in_use, &blobs, &snapshots);
-        // Blobs first: they go without any room, and make some.
+        // Blobs first: removing them needs no disk space and frees some.
         plan.blobs.iter().try_for_each(|digest| trash.take(&self.content.path(digest)))?;
         plan.snapshots.iter().try_for_each(|chain_id| trash.take(&self.snapshots.path(chain_id)))?;
         Ok(Collected { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
     }
 
-    /// The ids of the image's snapshots: what a container that uses it keeps `in_use` for [`Store::collect`].
+    /// Returns the IDs of the image's snapshots. While a container uses the image, pass them to [`Store::collect`] as
+    /// `in_use`.
     pub fn snapshot_ids(image: &Image) -> BTreeSet<Digest> {
         chain_ids(&image.config.rootfs.diff_ids).into_iter().collect()
     }
 
-    /// What registries have images under: indexes, as far as they were kept.
+    /// Returns the registry digests of all images. These protect any stored indexes from garbage collection.
     fn registry_digests(&self) -> BTreeSet<Digest> {
         self.locked().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
     }
@@ -299,7 +301,7 @@ impl Store {
         Manifest::parse(&format!("manifest of image {}", id.short()), &bytes)
     }
 
-    /// Publishes a new image made here, of `layers` bottom first, and names it.
+    /// Stores a locally created image with `layers` (bottom first), and tags it if `name` is given.
     fn add_image(
         &self,
         layers: Vec<Ingested>,
@@ -325,7 +327,7 @@ impl Store {
         Ok(id)
     }
 
-    /// Adds an image whose one uncompressed layer `write` produces, and names it.
+    /// Adds and tags an image with a single uncompressed layer, whose content `write` produces.
     pub(crate) fn add_layer_image(
         &self,
         name: &Reference,
@@ -348,7 +350,8 @@ impl Store {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes a copy of the catalog, writes it, and only then takes it as the catalog.
+    /// Applies `change` to a copy of the catalog and persists the copy. The in-memory catalog is replaced only if both
+    /// succeed.
     fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
         let mut catalog = self.locked();
         let mut changed = catalog.clone();

@@ -1,4 +1,4 @@
-//! Names of `registry.orca` on a manager, as the managers tell each other of them.
+//! The tags of the cluster registry (`registry.orca`) on a manager, in the form that managers replicate to each other.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -10,8 +10,8 @@ use crate::manifest::Index;
 use crate::reference::Reference;
 
 impl Store {
-    /// What they mean here, with those that were removed. Who has pulled one has it for one platform: as a manager that node lacks the rest,
-    /// and does not tell of it.
+    /// Returns this node's view of the cluster registry's tags, including removed ones. Omits tags for which the node
+    /// lacks some platforms, for example because it pulled only one.
     pub fn published(&self) -> Published {
         let (names, withdrawn) = {
             let catalog = self.locked();
@@ -20,7 +20,7 @@ impl Store {
         let removed = withdrawn.into_iter().map(|(name, since)| (name, Meaning { since, digest: None }));
         let known = names.into_iter().filter_map(|name| {
             let known = self.known(&name.parse::<Reference>().ok()?).filter(|known| self.is_whole(&known.digest))?;
-            // Other platforms that a build has brought are garbage: the name does not hold on to them.
+            // Skip an index that the tag does not retain: its other platforms, left over from a build, are garbage.
             let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
             let is_kept = !is_index || self.locked().whole(&name).is_some();
             is_kept.then_some((name, Meaning { since: known.named_at, digest: Some(known.digest) }))
@@ -28,11 +28,8 @@ impl Store {
         removed.chain(known).collect()
     }
 
-    /// Removes `name`, which has a tag, for all managers: it means nothing since then, unless it was given later. Its image goes if nothing
-    /// else needs it.
-    ///
-    /// # Errors
-    /// [`crate::Error::Io`].
+    /// Removes the tag `name` cluster-wide by recording its removal at time `since`. Does nothing if the tag was set
+    /// after that time. The image is deleted if nothing else needs it.
     pub fn withdraw(&self, name: &Reference, since: i64, users: impl FnOnce() -> Users) -> Result<Vec<Removal>> {
         let trash = self.trash();
         let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);

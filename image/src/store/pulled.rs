@@ -1,4 +1,5 @@
-//! What comes from registries, and goes there: layers one by one, then the image that they make.
+//! Store operations for pull and push: stores layers one by one and then the image, and looks up content to serve or
+//! upload.
 
 use std::io::Read;
 use std::sync::{Arc, PoisonError};
@@ -13,43 +14,43 @@ use crate::manifest::{DOCUMENT_LIMIT, Descriptor, Manifest, Platform, platforms}
 use crate::reference::Reference;
 use crate::snapshot::Unpacker;
 
-/// What a layer is when uncompressed.
+/// The digest and size of a layer's uncompressed content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LayerFacts {
-    /// Of the uncompressed content.
     pub diff_id: Digest,
-    /// Its bytes.
+    /// Uncompressed size in bytes.
     pub size: u64,
 }
 
-/// What a name means to a node.
+/// The result of resolving a tag on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// Under which it is fetched: of the manifest, or of the index that a registry has.
+    /// The digest by which to fetch the image: that of its manifest, or of the index in its registry.
     pub digest: Digest,
-    /// It came from a registry, which may have another one under this name by now.
+    /// Whether the image came from a registry, where the tag may have moved since.
     pub pulled: bool,
-    /// When it got the name: seconds since 1970.
+    /// When the tag was set, in seconds since the Unix epoch.
     pub named_at: i64,
 }
 
-/// An image that is all here, to be named.
+/// A fully downloaded image that is ready to be added to the catalog.
 pub(crate) struct Pulled<'a> {
     pub(crate) image: &'a Image,
     pub(crate) manifest: &'a Descriptor,
-    /// Uncompressed bytes of each layer, bottom first.
+    /// Uncompressed size of each layer in bytes, bottom first.
     pub(crate) sizes: Vec<u64>,
-    /// As asked for, with its tag or digest.
+    /// The reference as requested, with its tag or digest.
     pub(crate) name: &'a Reference,
-    /// Of the manifest or index that the name means at its registry.
+    /// The digest of the manifest or index that `name` resolves to in its registry.
     pub(crate) digest: Digest,
 }
 
 impl Store {
-    /// Takes a layer in: all of `source` must be the blob that `expected` names, and must uncompress.
+    /// Stores a layer from `source`. The content must match `expected` and must decompress successfully.
     ///
     /// # Errors
-    /// [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::InvalidDocument`], [`Error::Io`]; nothing stays then.
+    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::InvalidDocument`] or [`Error::Io`]. Nothing
+    /// is stored on error.
     pub(crate) fn take_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerFacts> {
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let what = format!("layer {}", expected.digest);
@@ -59,40 +60,43 @@ impl Store {
         Ok(LayerFacts { diff_id, size })
     }
 
-    /// Takes the blob of a layer in, all of `source`, without looking into it: [`unpacking_pulled`](Self::unpacking_pulled) will.
+    /// Stores a layer blob from `source` without decompressing it. [`unpacking_pulled`](Self::unpacking_pulled)
+    /// verifies the content later.
     ///
     /// # Errors
-    /// [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`], [`Error::Io`]; nothing stays then.
+    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`] or [`Error::Io`]. Nothing
+    /// is stored on error.
     pub(crate) fn take_blob(&self, source: impl Read, expected: &Descriptor) -> Result<()> {
         self.content.put_coming(Limited::new(source, self.limits.bytes, "bytes"), &expected.digest, expected.size)
     }
 
-    /// Each step unpacks a layer whose blob has come, from the bottom, and tells its uncompressed bytes once it is known to be what
-    /// the image says. None is to follow an error.
+    /// Returns an iterator that unpacks one downloaded layer per step, bottom first. Each step verifies the layer's
+    /// diff ID and yields its uncompressed size. Do not continue after an error.
     pub(crate) fn unpacking_pulled(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<u64>> {
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids);
         self.unpacking(image, unpacker).zip(layers).map(|(unpacked, (blob, diff_id))| {
             if let Some(unpacked) = unpacked? {
                 return Ok(unpacked.bytes);
             }
-            // The snapshot is of another blob, perhaps, and this one would be taken for its like from now on.
+            // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be trusted
+            // to have this diff ID from now on.
             let facts = self.known_layer(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
             verify(&format!("layer {} uncompressed", blob.digest), diff_id, facts.size, &facts.diff_id, facts.size)?;
             Ok(facts.size)
         })
     }
 
-    /// Whether the layer `blob` need not be brought. What a pull left that didn't come to its end is verified: a damaged blob is as
-    /// good as none.
+    /// Returns whether the layer `blob` is already stored. A blob left over from an interrupted pull is verified, and
+    /// counts as missing if it is corrupt.
     pub(crate) fn has_layer(&self, blob: &Descriptor) -> bool {
         let is_sound = |source| self.recorded_layer(blob).is_some() || drain(source).is_ok();
         self.content.open_verified(&blob.digest, blob.size).is_ok_and(is_sound)
     }
 
-    /// What the layer `blob` is, if it is here already.
+    /// Returns the diff ID and uncompressed size of the layer `blob`, or `None` if it is not stored.
     ///
     /// # Errors
-    /// [`Error::Io`]; what is wrong with it.
+    /// Returns [`Error::Io`], or an error if the layer is corrupt.
     pub(crate) fn known_layer(&self, blob: &Descriptor) -> Result<Option<LayerFacts>> {
         if !self.content.contains(&blob.digest) {
             return Ok(None);
@@ -105,7 +109,7 @@ impl Store {
         Ok(Some(LayerFacts { diff_id, size }))
     }
 
-    /// What the layer `blob` is in an image that is here.
+    /// Looks up the diff ID and size of the layer `blob` in the stored images, without reading the blob.
     fn recorded_layer(&self, blob: &Descriptor) -> Option<LayerFacts> {
         let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
         records.into_iter().find_map(|(id, record)| {
@@ -115,64 +119,64 @@ impl Store {
         })
     }
 
-    /// Blobs, which need a [`Lease`](super::Lease) until an image names them.
+    /// Returns the content store. Blobs added to it need a [`Lease`](super::Lease) until an image references them.
     pub(crate) fn content(&self) -> &Arc<ContentStore> {
         &self.content
     }
 
-    /// Whether the blob `digest` is here.
+    /// Returns whether the blob `digest` is stored.
     pub(crate) fn has_blob(&self, digest: &Digest) -> bool {
         self.content.contains(digest)
     }
 
-    /// The document `digest`, if it is here and whole.
+    /// Returns the manifest, index or config `digest`, if it is stored and intact.
     pub(crate) fn document(&self, digest: &Digest) -> Option<Vec<u8>> {
         self.content.read(digest, DOCUMENT_LIMIT).ok()
     }
 
-    /// Keeps a document.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Stores a manifest, index or config and returns its digest.
     pub(crate) fn keep_document(&self, bytes: &[u8]) -> Result<Digest> {
         self.content.put(bytes)
     }
 
-    /// The uncompressed bytes of each layer of the image `id`, if it is here.
+    /// Returns the uncompressed size of each layer of the image `id`, or `None` if there is no such image.
     pub(crate) fn sizes_of(&self, id: &Digest) -> Option<Vec<u64>> {
         self.locked().get(id).map(|record| record.layer_sizes.clone())
     }
 
-    /// The image that `text` means, if any.
+    /// Resolves an image name to an image ID.
     pub(crate) fn meaning(&self, text: &str) -> Option<Digest> {
         self.locked().by_name(text)
     }
 
-    /// The manifest of the image that `text` means, or the index that it means to all managers.
+    /// Returns the digest of the index or manifest that the tag `text` retains with all platforms. Otherwise returns
+    /// the digest of the image's manifest.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// Returns the errors of [`Store::get`].
     pub fn top(&self, text: &str) -> Result<Digest> {
         let (_, record) = self.find(text)?;
         Ok(self.locked().whole(text).unwrap_or(record.manifest.digest))
     }
 
-    /// What `name`, which has a tag, means here.
+    /// Resolves `name`, which must include a tag, on this node.
     pub fn known(&self, name: &Reference) -> Option<Known> {
         let catalog = self.locked();
         let tag = name.to_string();
         let record = catalog.get(&catalog.by_name(&tag)?)?;
         let of_name = record.digests_of(name);
         let pulled = !of_name.is_empty();
-        // An index is what registries have and other architectures need, as far as it was kept. What no registry has
-        // under this name keeps its first digest, whatever was done for another name's.
+        // Prefer the index if it is stored, because registries serve it and other architectures need it. An image that
+        // no registry has under this name keeps its original digest, even if it was recompressed for a push under
+        // another name.
         let first = record.earlier.first().unwrap_or(&record.manifest).digest;
         let kept = || of_name.into_iter().find(|digest| self.whole(digest).is_some());
         let digest = record.whole.get(&tag).copied().or_else(kept).unwrap_or(first);
         Some(Known { digest, pulled, named_at: record.named_at(&tag) })
     }
 
-    /// The manifest or index `digest`, if an image that is here has it, with all its layers.
+    /// Returns the manifest or index `digest` for serving to other nodes, provided that it belongs to a stored image
+    /// and all of its layers are present.
     pub fn served_manifest(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (is_known, tops) = {
             let catalog = self.locked();
@@ -183,21 +187,23 @@ impl Store {
         if is_known || is_kept() { self.whole(digest) } else { None }
     }
 
-    /// The manifest or index `digest`. An image that came under another manifest has its layers in another compression:
-    /// who asked here for those of this one would ask in vain.
+    /// Returns the manifest or index `digest` if all layers that it lists are stored. An image that was pulled through
+    /// another manifest may have differently compressed layers, so a client could not fetch this manifest's layers from
+    /// this node.
     pub(super) fn whole(&self, digest: &Digest) -> Option<Vec<u8>> {
         let bytes = self.document(digest)?;
         let layers = Manifest::parse("a manifest", &bytes).map(|manifest| manifest.layers).unwrap_or_default();
         layers.iter().all(|layer| self.content.contains(&layer.digest)).then_some(bytes)
     }
 
-    /// The id of the image whose manifest `digest` is; nothing if that is not here, and for an index, which may be of
-    /// several images.
+    /// Returns the ID of the image with the manifest `digest`. Returns `None` if the manifest is not stored, or if
+    /// `digest` is an index, which may list several images.
     pub fn image_of(&self, digest: &Digest) -> Option<Digest> {
         Manifest::parse("a manifest", &self.document(digest)?).ok().map(|manifest| manifest.config.digest)
     }
 
-    /// What the image of this manifest or index runs on; nothing if it is not here.
+    /// Returns the platforms that the manifest or index `digest` supports. The list is empty if the image is not
+    /// stored.
     pub fn platforms(&self, digest: &Digest) -> Vec<Platform> {
         let (Ok(image), Some(document)) = (self.by_digest(digest), self.document(digest)) else { return Vec::new() };
         match platforms(&document) {
@@ -206,15 +212,13 @@ impl Store {
         }
     }
 
-    /// The blob `digest` as a file, and its size.
+    /// Opens the blob `digest` for serving, and returns the file and its size.
     pub fn served_blob(&self, digest: &Digest) -> Option<(std::fs::File, u64)> {
         self.content.file(digest).ok()
     }
 
-    /// Names an image whose content is here, at `now`; returns whether the name meant another one before.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Adds a pulled image to the catalog and tags it at time `now`. Returns whether the name is new or previously
+    /// resolved to another image.
     pub(crate) fn add_pulled(&self, pulled: Pulled<'_>, now: i64) -> Result<bool> {
         let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
         let Pulled { image, manifest, sizes, name, digest } = pulled;
@@ -229,10 +233,7 @@ impl Store {
         })
     }
 
-    /// Notes that a registry has `id` under `name@digest` now.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Records that a registry has the image `id` as `name@digest`.
     pub(crate) fn note_digest(&self, name: &Reference, digest: Digest, id: &Digest) -> Result<()> {
         self.change(|catalog| {
             catalog.add_digest(name, digest, id);
@@ -240,22 +241,23 @@ impl Store {
         })
     }
 
-    /// An image with its manifest's descriptor and bytes.
+    /// Returns an image together with the descriptor and the bytes of its manifest.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// Returns the errors of [`Store::get`].
     pub(crate) fn with_manifest(&self, text: &str) -> Result<(Image, Descriptor, Vec<u8>)> {
         let (id, record) = self.find(text)?;
         let bytes = self.content.read(&record.manifest.digest, DOCUMENT_LIMIT)?;
         Ok((self.read_image(id, &record)?, record.manifest, bytes))
     }
 
-    /// The canonical tags of `name`'s repository.
+    /// Returns the local tags of `name`'s repository, in canonical form.
     pub(crate) fn tags_of(&self, name: &Reference) -> Vec<String> {
         self.locked().tags_of(&name.name()).into_iter().map(|(tag, _)| tag).collect()
     }
 
-    /// Repositories of the registry `domain` that are known to have had the layer `blob`, without `except`.
+    /// Returns the repositories in the registry `domain` that are known to have had the layer `blob`, excluding
+    /// `except`.
     pub(crate) fn repositories_with(&self, domain: &str, blob: &Digest, except: &str) -> Vec<String> {
         let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut found: Vec<String> = Vec::new();
@@ -273,10 +275,10 @@ impl Store {
         found
     }
 
-    /// A file of the blob's bytes, for uploads.
+    /// Opens a blob for upload. The reader verifies the blob's digest.
     ///
     /// # Errors
-    /// [`Error::NoSuchBlob`], [`Error::SizeMismatch`], [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`Error::SizeMismatch`] or [`Error::Io`].
     pub(crate) fn blob_reader(&self, blob: &Descriptor) -> Result<impl Read + use<>> {
         self.content.open_verified(&blob.digest, blob.size)
     }

@@ -1,5 +1,5 @@
-//! `rmi` and `image prune`. What containers use is asked for while nobody can add or collect, so that an image can't go
-//! between the question and the deed.
+//! `rmi` and `image prune`. The images that containers use are queried while the garbage collection lock is held
+//! exclusively, so that the store cannot change between the check and the removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -10,27 +10,27 @@ use crate::digest::{Digest, chain_ids};
 use crate::error::Result;
 use crate::rfc3339;
 
-/// What `image prune` did.
+/// The result of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
     pub removals: Vec<Removal>,
-    /// Uncompressed bytes of layers that no other image has.
+    /// Total uncompressed size in bytes of the removed layers that no other image uses.
     pub reclaimed: u64,
 }
 
-/// An image's labels, time and layers, as far as pruning asks for them.
+/// The properties of an image that pruning needs.
 struct Facts {
     created: i64,
     labels: BTreeMap<String, String>,
-    /// Uncompressed bytes by chain id.
+    /// Uncompressed layer sizes in bytes, by chain ID.
     layers: BTreeMap<Digest, u64>,
 }
 
 impl Store {
-    /// Removes a name or an image by Docker's rules, and the content that nothing holds any more.
+    /// Removes a tag or an image according to Docker's rules, and deletes the content that is no longer referenced.
     ///
     /// # Errors
-    /// As [`crate::catalog::Catalog::remove`]; [`crate::Error::Io`].
+    /// Returns the errors of [`crate::catalog::Catalog::remove`], or [`crate::Error::Io`].
     pub fn remove(&self, text: &str, force: bool, users: impl FnOnce() -> Users) -> Result<Vec<Removal>> {
         let trash = self.trash();
         let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);
@@ -43,10 +43,10 @@ impl Store {
         Ok(removals)
     }
 
-    /// Removes every image that `rules` take and no container uses.
+    /// Removes every image that matches `rules` and that no container uses.
     ///
     /// # Errors
-    /// What is wrong with an image's documents; [`crate::Error::Io`].
+    /// Returns an error if the manifest or config of an image is invalid, or [`crate::Error::Io`].
     pub fn prune(&self, rules: &PruneRules, users: impl FnOnce() -> Users) -> Result<Pruned> {
         let trash = self.trash();
         let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);

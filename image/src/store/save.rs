@@ -1,4 +1,5 @@
-//! `save`: an archive that is an OCI layout and a `docker save` archive at once, as Docker has written since version 25.
+//! `image save`: writes an archive that is both an OCI layout and a `docker save` archive, as Docker has done since
+//! version 25.
 
 mod built;
 
@@ -17,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, MEDIA_INDEX, Manifest, Platform, to_json};
 use crate::reference::Reference;
 
-/// An image to be saved, with the tags that it is saved under.
+/// An image to save, with the tags to save it under.
 struct Saved {
     image: Image,
     manifest: Descriptor,
@@ -25,12 +26,12 @@ struct Saved {
 }
 
 impl Store {
-    /// Writes the images that `texts` mean. A repository without a tag means all its tags, as in Docker; an id saves the
-    /// image without names. Returns the ids of those images.
+    /// Writes the images identified by `texts` to an archive and returns their IDs. As in Docker, a repository without
+    /// a tag selects all of its tags, and an ID saves the image without names.
     ///
     /// # Errors
-    /// As [`Store::get`], before anything is written; [`Error::NoPlatform`] for an image of another platform than the one
-    /// asked for; [`Error::Io`].
+    /// Returns the errors of [`Store::get`] before anything is written, [`Error::NoPlatform`] if an image does not
+    /// match `platform`, or [`Error::Io`].
     pub fn save(&self, texts: &[String], platform: Option<&Platform>, writer: impl Write) -> Result<Vec<Digest>> {
         let chosen = self.choose(texts)?;
         let blobs = chosen.values().flat_map(|saved| {
@@ -39,7 +40,7 @@ impl Store {
             layers.chain([(manifest.digest, manifest.size), (image.manifest.config.digest, image.manifest.config.size)])
         });
         let blobs: BTreeMap<Digest, u64> = blobs.collect();
-        // What is written stays, whatever is removed meanwhile.
+        // Lease the blobs so that they survive even if the images are removed meanwhile.
         let _lease = self.lease(blobs.keys().copied());
         if let Some(wanted) = platform {
             let name =
@@ -54,10 +55,10 @@ impl Store {
         Ok(chosen.into_keys().collect())
     }
 
-    /// Refuses a `--platform` that the image which `text` means isn't of.
+    /// Checks that the image identified by `text` matches the requested `--platform`.
     ///
     /// # Errors
-    /// As [`Store::get`]; [`Error::NoPlatform`].
+    /// Returns the errors of [`Store::get`], or [`Error::NoPlatform`].
     pub fn check_platform(&self, text: &str, wanted: &Platform) -> Result<()> {
         check_platform(&self.get(text)?, text, wanted)
     }
@@ -79,7 +80,7 @@ impl Store {
         Ok(chosen)
     }
 
-    /// The images of `text`, with the tag of each.
+    /// Resolves `text` to the images to save, each with its tag if it has one.
     fn meant(&self, text: &str) -> Result<Vec<(Digest, Option<String>)>> {
         let catalog = self.locked();
         if let Ok(name) = text.parse::<Reference>() {
@@ -108,7 +109,7 @@ impl Store {
     }
 }
 
-/// Writes an OCI layout: these blobs with their sizes, and behind them the documents by name.
+/// Writes an OCI layout as a tar archive: first `blobs` (digests and sizes), then the named `documents`.
 pub(crate) fn write_layout(
     content: &ContentStore,
     tar: &mut tar::Builder<impl Write>,
@@ -121,7 +122,7 @@ pub(crate) fn write_layout(
     for (digest, size) in blobs {
         let mut content = content.open_verified(digest, *size)?;
         tar.append_data(&mut header(EntryType::Regular, 0o644, *size), path(digest), &mut content)?;
-        // The archive stops at the size; the verification is behind it.
+        // The tar writer stops at the blob's size, but the digest is only verified at end of file, so read on.
         io::copy(&mut content, &mut io::sink())?;
     }
     for (name, document) in documents.iter().chain([&("oci-layout", marker())]) {
@@ -132,12 +133,12 @@ pub(crate) fn write_layout(
     tar.get_mut().flush()
 }
 
-/// What marks an OCI layout.
+/// Returns the content of the `oci-layout` file.
 pub(crate) fn marker() -> Value {
     json!({"imageLayoutVersion": "1.0.0"})
 }
 
-/// What `manifest.json` says of an image with these canonical tags.
+/// Builds the `manifest.json` entry for an image with the given canonical tags.
 pub(crate) fn docker_entry<'a>(manifest: &Manifest, tags: impl IntoIterator<Item = &'a String>) -> Value {
     let tags: Vec<String> = tags.into_iter().map(|tag| familiar(tag)).collect();
     let layers: Vec<String> = manifest.layers.iter().map(|layer| path(&layer.digest)).collect();
@@ -157,7 +158,7 @@ impl Saved {
     }
 }
 
-/// One entry a tag, each with the names that containerd and OCI tools look for.
+/// Returns one copy of the index entry per tag, with the name annotations that containerd and OCI tools expect.
 fn named(entry: &Value, tags: &BTreeSet<String>) -> Vec<Value> {
     if tags.is_empty() {
         return vec![entry.clone()];

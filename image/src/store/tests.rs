@@ -49,7 +49,7 @@ fn is_empty(store: &Store) -> bool {
     store.content.list().unwrap().is_empty() && store.list().unwrap().is_empty() && staging == 0
 }
 
-/// Config, manifest and gzip layer of a one-layer image for `architecture`, as blobs.
+/// Builds the gzip layer, config and manifest blobs of a single-layer image for `architecture`.
 fn image_blobs(architecture: &str) -> (Vec<Vec<u8>>, Descriptor) {
     let layer = tar_of(&[("hello", architecture.as_bytes())]);
     let config = ImageConfig {
@@ -111,7 +111,7 @@ fn an_imported_image_is_listed_unpacked_removed_and_collected() {
     let lower = store.prepare(&image, &Unpacker::InProcess).unwrap();
     assert_eq!(lower, store.lower_dirs(&image));
     assert_eq!(store.merged_root(&image).read_file("/hello", 10).unwrap(), b"world");
-    // The same layer under three compressions is one snapshot.
+    // The same layer in three different compressions yields one snapshot.
     assert_eq!(store.prepare(&store.get("c").unwrap(), &Unpacker::InProcess).unwrap(), lower);
 
     drop(store);
@@ -151,12 +151,12 @@ fn an_oci_layout_gives_the_nodes_platform() {
     let mut compressed = Vec::new();
     bzip2::read::BzEncoder::new(&archive[..], bzip2::Compression::fast()).read_to_end(&mut compressed).unwrap();
     assert_eq!(store.load(&compressed[..], &host(), NOW).unwrap(), loaded);
-    // Only what the chosen image needs is kept.
+    // Only the blobs of the selected image are stored.
     assert_eq!(store.content.list().unwrap().len(), 3);
 }
 
-/// The image specification: media types that a reader does not know are no error in an index; a layout is marked, and its
-/// descriptors say what the blobs are.
+/// Checks requirements of the OCI image specification: unknown media types in an index are not an error, a layout needs
+/// a valid `oci-layout` file, and descriptors must match their blobs.
 #[test]
 fn the_obligations_of_layouts() {
     let change = |name: &str, change: &dyn Fn(&mut serde_json::Value)| {
@@ -275,7 +275,7 @@ fn one_process_owns_the_directory_and_leftovers_go() {
     assert!(matches!(Store::open(dir.path()), Err(Error::StoreVersion { found: 9, .. })));
 }
 
-/// Managers decide by it whose meaning of a name is the newest.
+/// Managers use the tag time to decide which node has the newest version of a tag.
 #[test]
 fn a_name_keeps_its_time_when_the_image_gets_another() {
     let (_dir, store) = open();
@@ -287,7 +287,8 @@ fn a_name_keeps_its_time_when_the_image_gets_another() {
     assert_eq!((named_at("app:1"), named_at("app:2")), (NOW + 2, NOW + 1));
 }
 
-/// As `docker save` of version 25 and later: what one reader doesn't know, the other does.
+/// The archive contains both formats, like that of `docker save` in version 25 and later, so old and new readers can
+/// load it.
 #[test]
 fn a_saved_archive_is_loaded_again_with_every_name() {
     let (_dir, store) = open();
@@ -314,7 +315,7 @@ fn a_saved_archive_is_loaded_again_with_every_name() {
     assert_eq!(load(save(&[&id.to_string()]).unwrap()).2, Vec::<String>::new());
     assert_eq!(load(save(&["localhost:5000/app:2"]).unwrap()).2, ["localhost:5000/app:2"]);
     assert!(matches!(save(&["app:1", "nothing"]), Err(Error::NoSuchImage(_))));
-    // Only the older form, as old readers see it.
+    // Strip the OCI files, leaving only the legacy format that old readers see.
     let archive = save(&["app:2"]).unwrap();
     let mut old = tar::Builder::new(Vec::new());
     for entry in tar::Archive::new(&archive[..]).entries().unwrap() {
@@ -350,7 +351,7 @@ fn pruning_tells_what_it_gave_back() {
     let rules =
         |all, filter: &str| PruneRules { all, filters: vec![Filter::parse(filter, |_| Some(NOW + 1)).unwrap()] };
     assert_eq!(store.prune(&rules(true, "label=name=none"), Users::new).unwrap(), Pruned::default());
-    // What another image has too is not given back.
+    // A layer that another image shares is not reclaimed.
     assert_eq!(store.prune(&rules(true, "label=name=a"), Users::new).unwrap().reclaimed, 0);
     let pruned = store.prune(&rules(true, "until=now"), Users::new).unwrap();
     assert_eq!(pruned.reclaimed, (shared.len() + own.len()) as u64);
@@ -362,7 +363,7 @@ fn garbage_goes_where_no_directory_can_be_made() {
     let (_dir, store) = open();
     store.import(&tar_of(&[("hello", b"world")])[..], &options("app:1", &[])).unwrap();
     store.prepare(&store.get("app:1").unwrap(), &Unpacker::InProcess).unwrap();
-    // A file in the place of the next directory stands for a full disk.
+    // A file at the path of the next scratch directory simulates a full disk.
     let place = store.scratch().unwrap().path().to_owned();
     store.next_scratch.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
     fs::write(&place, "").unwrap();
@@ -395,7 +396,7 @@ fn what_is_leased_or_used_stays() {
     assert_eq!(store.get(&id.to_string()).unwrap().id, id);
 }
 
-/// Who collects garbage lets nobody in who comes after him, and each start of a container asks for that lock.
+/// A waiting garbage collection blocks all later readers of the lock, and every container start takes that lock.
 #[test]
 fn nothing_that_takes_long_holds_off_collection() {
     struct Source<'a>(&'a Store, &'a [u8]);
@@ -436,13 +437,13 @@ fn plain_layers_are_compressed_once_and_mean_the_same() {
     assert!(layer.size < 5000);
     store.compress(&id).unwrap();
     assert_eq!(store.get("app:1").unwrap(), image);
-    // Services name the image as it was, and nodes that lack it ask for the layer that it had.
+    // Services still reference the old manifest, and nodes that lack the image request its original layer.
     store.collect(&BTreeSet::new()).unwrap();
     assert_eq!(store.by_digest(&before).unwrap(), image);
     assert!(store.served_manifest(&before).is_some() && store.served_blob(&Digest::of(&tar)).is_some());
     let after = Digest::of(&store.with_manifest("app:1").unwrap().2);
     assert_eq!((store.image_of(&before), store.image_of(&after)), (Some(id), Some(id)));
-    // The name means what it meant until a registry has it under another digest.
+    // The tag resolves to the old digest until a registry has it under a new one.
     assert_eq!(store.known(&name).unwrap().digest, before);
     store.note_digest(&name, after, &id).unwrap();
     assert_eq!(store.known(&name).unwrap().digest, after);
@@ -461,7 +462,7 @@ fn a_manifest_is_given_only_with_its_layers() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
-    // As a pull notes it that has found the image here, in another compression.
+    // Simulate a pull that found the image already stored with a different compression.
     let (mut image, _, own) = store.with_manifest("app:1").unwrap();
     image.manifest.layers[0] = Descriptor::new(MEDIA_LAYER_GZIP, Digest::of(b"compressed"), 10);
     let digest = store.keep_document(&to_json("manifest", &image.manifest).unwrap()).unwrap();
@@ -472,7 +473,7 @@ fn a_manifest_is_given_only_with_its_layers() {
     assert_eq!(store.known(&name).unwrap().digest, Digest::of(&own));
 }
 
-/// containerd CVE-2023-25153.
+/// Regression test for containerd CVE-2023-25153.
 #[test]
 fn load_bounds_the_documents_of_an_archive() {
     use serde_json::json;
@@ -480,7 +481,7 @@ fn load_bounds_the_documents_of_an_archive() {
     let (_dir, store) = open();
     let error = |files: &[(String, Vec<u8>)]| store.load(&packed(files)[..], &host(), NOW).unwrap_err().to_string();
 
-    // Three levels of 1,000 entries lead to the same empty index a billion times.
+    // Three levels of 1,000 entries reference the same empty index a billion times.
     let mut files = vec![("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec())];
     let mut index = json!({"schemaVersion": 2, "manifests": []}).to_string().into_bytes();
     for _ in 0..3 {

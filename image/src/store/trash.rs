@@ -1,4 +1,4 @@
-//! Where things go that nobody needs any more, also on a disk that has no room for a directory.
+//! Deferred deletion of garbage. Also works on a disk that is too full to create a directory.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,8 @@ use super::{Scratch, Store};
 use crate::error::{Error, Result};
 use crate::snapshot::remove_tree;
 
-/// What it takes is removed when it goes, which may take long; without room, at once.
+/// Holds files and directories that are deleted when this value is dropped, which may take a long time. If the trash
+/// directory could not be created, they are deleted immediately instead.
 pub(super) struct Trash<'a> {
     store: &'a Store,
     dir: Option<Scratch>,
@@ -22,13 +23,15 @@ impl Store {
 }
 
 impl Trash<'_> {
-    /// Takes a file or a directory away; one that isn't there is no error. A crash never leaves half of it under its name.
+    /// Moves a file or directory to the trash. Succeeds if `path` does not exist. A crash never leaves a partly deleted
+    /// directory at `path`.
     pub(super) fn take(&self, path: &Path) -> Result<()> {
         let name = format!("gone-{}", self.store.next_scratch.fetch_add(1, Ordering::Relaxed));
         if self.dir.as_ref().is_some_and(|dir| fs::rename(path, dir.path().join(&name)).is_ok()) {
             return Ok(());
         }
-        // One name at a time fits into a directory that is there already, and the next start empties that one.
+        // Even on a full disk, one more entry fits into the existing staging directory, which is emptied on the next
+        // start.
         let aside = self.store.root.join("staging").join(name);
         let taken = if path.is_dir() { fs::rename(path, &aside) } else { fs::remove_file(path) };
         match taken {

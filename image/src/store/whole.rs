@@ -1,4 +1,4 @@
-//! Images that come in parts: manifests and indexes, with all that they hold on to.
+//! Multi-platform images: manifests and indexes, together with all content that they reference.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -13,7 +13,7 @@ use crate::manifest::{
 };
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 
-/// A manifest or an index.
+/// A stored manifest or index, with the content that it references.
 pub(crate) struct Part {
     pub(crate) digest: Digest,
     pub(crate) bytes: Vec<u8>,
@@ -21,19 +21,21 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// What it holds on to, and itself.
+    /// Returns the digests of the blobs that this document references, and the document's own digest.
     pub(crate) fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
         self.holds.blobs().map(|blob| blob.digest).chain([self.digest])
     }
 }
 
 impl Store {
-    /// All that `top`, a manifest or an index, holds on to, and itself; whether layers are here is not looked at.
+    /// Returns `top` (a manifest or index) and all digests reachable from it. Does not check whether the layers are
+    /// stored.
     pub(super) fn tree(&self, top: &Digest) -> Result<BTreeSet<Digest>> {
         Ok(self.parts(top)?.iter().flat_map(Part::digests).collect())
     }
 
-    /// The manifests and indexes that `top` lists, each behind those that it lists itself, and `top` as the last.
+    /// Returns `top` and all manifests and indexes reachable from it. Children come before their parent, so `top` is
+    /// last.
     pub(crate) fn parts(&self, top: &Digest) -> Result<Vec<Part>> {
         let mut parts = Vec::new();
         self.add_parts(top, 0, &mut BTreeSet::new(), &mut parts)?;
@@ -54,27 +56,28 @@ impl Store {
         Ok(())
     }
 
-    /// The index that a name means, if it is one whose platforms are kept here.
+    /// Returns the digest of the index that the name `text` resolves to, if the store retains all of its platforms.
     pub(crate) fn index_of(&self, text: &str) -> Option<Digest> {
         let top = self.locked().whole(text)?;
         Index::parse("the index", &self.document(&top)?).ok().map(|_| top)
     }
 
-    /// Whether all of it is here, for every platform.
+    /// Returns whether all content of `top` is stored, for every platform.
     pub fn is_whole(&self, top: &Digest) -> bool {
         self.tree(top).is_ok_and(|tree| tree.iter().all(|digest| self.content.contains(digest)))
     }
 
-    /// Whether what it has for `platform` is here.
+    /// Returns whether the image of `top` for `platform` is stored.
     pub fn has_for(&self, top: &Digest, platform: &Platform) -> bool {
         let found = self.image_in("the index", top, |index| Ok(index.pick("the index", platform)?.digest));
         found.is_ok_and(|(digest, _)| self.whole(&digest).is_some())
     }
 
-    /// The image that `top`, a manifest or an index that is here and means `name`, has for `platform`; its layers are not looked at.
+    /// Returns the image for `platform` from the stored manifest or index `top`. `name` is used in error messages. Does
+    /// not check the layers.
     ///
     /// # Errors
-    /// [`Error::NoPlatform`], [`Error::NoSuchBlob`], and whatever is wrong with its documents.
+    /// Returns [`Error::NoPlatform`], [`Error::NoSuchBlob`], or an error if a manifest or config is invalid.
     pub fn image_for(&self, name: &Reference, top: &Digest, platform: &Platform) -> Result<Image> {
         let what = name.familiar();
         let (_, bytes) = self.image_in(&what, top, |index| Ok(index.pick(&what, platform)?.digest))?;
@@ -89,7 +92,8 @@ impl Store {
         Ok(Image { id: manifest.config.digest, manifest, config })
     }
 
-    /// The manifest of one image that `top` is or lists, as `choose` chooses; `what` is for messages.
+    /// Resolves `top` to a single image manifest, calling `choose` to pick an entry of each index. `what` is used in
+    /// error messages.
     fn image_in(
         &self,
         what: &str,
@@ -105,12 +109,15 @@ impl Store {
         Err(Error::document(what, format!("indexes nest more than {NESTING_LIMIT} deep")))
     }
 
-    /// Names the image that `top`, a manifest or an index, is for this node, at `now` (seconds since the epoch); of an index for others only,
-    /// its first. All that is in an index stays with the name. Nothing is unpacked. The image's id.
+    /// Adds the stored manifest or index `top` to the catalog as `name`, and returns the image ID. `now` is in seconds
+    /// since the Unix epoch.
+    ///
+    /// From an index, selects the image for this node's platform, or else the first image. The tag retains all
+    /// platforms of the index. Nothing is unpacked.
     ///
     /// # Errors
-    /// [`Error::NoSuchBlob`] for what is missing, [`Error::TagNeeded`], and whatever is wrong with the image; names mean what they meant
-    /// before then.
+    /// Returns [`Error::NoSuchBlob`] if content is missing, [`Error::TagNeeded`], or an error if the image is invalid.
+    /// Tags are unchanged on error.
     pub fn adopt(&self, name: &Reference, top: Digest, now: i64) -> Result<Digest> {
         let (what, host) = (name.familiar(), Platform::host());
         let tree = self.tree(&top)?;
@@ -142,7 +149,7 @@ impl Store {
         })
     }
 
-    /// The uncompressed bytes of an image's layers, which must be what its config says.
+    /// Verifies an image's layers against the diff IDs in its config, and returns their uncompressed sizes.
     fn checked_sizes(&self, what: &str, manifest: &Manifest) -> Result<Vec<u64>> {
         if !manifest.is_image() {
             let reason = format!("it is no image: its config is {:?}", manifest.config.media_type);
@@ -159,10 +166,11 @@ impl Store {
         layers.map(size).collect()
     }
 
-    /// Makes `name`, of `registry.orca`, mean a list of these images, one a platform, which all stay with it.
+    /// Creates an index of `images`, one per platform, and tags it as `name` in the cluster registry (`registry.orca`).
+    /// The tag retains all of the images.
     ///
     /// # Errors
-    /// As [`Store::get`] and [`Store::adopt`].
+    /// Returns the errors of [`Store::get`] and [`Store::adopt`].
     pub fn unite(&self, name: &Reference, images: &[Digest], now: i64) -> Result<Digest> {
         let mut listed = Vec::new();
         for id in images {

@@ -1,13 +1,13 @@
-//! Extended attributes: which of them belong to a file, and reading them.
+//! Reads extended attributes (xattrs), keeping only those that belong to the file itself.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use rustix::io::Errno;
 
-/// The most that Linux has of a value or a list.
+/// The Linux limit on the size of an xattr value or name list, in bytes.
 const VALUE_LIMIT: usize = 64 << 10;
 
-/// Whether an attribute is the file's own. Others are the host's (labels, signatures) or overlayfs's.
+/// Returns whether an xattr belongs to the file itself, rather than to the host (labels, signatures) or to overlayfs.
 fn belongs(name: &[u8]) -> bool {
     let starts = |prefix: &[u8]| name.starts_with(prefix);
     name == b"security.capability"
@@ -16,19 +16,19 @@ fn belongs(name: &[u8]) -> bool {
         || (starts(b"trusted.") && !starts(b"trusted.overlay."))
 }
 
-/// An attribute's name and value.
+/// An xattr's name and value.
 type Attribute = (Vec<u8>, Vec<u8>);
 
-/// The attributes of a node that was opened with `O_PATH`, sorted by name.
+/// Reads the xattrs of a file opened with `O_PATH`, sorted by name.
 pub(super) fn read(node: &OwnedFd) -> Result<Vec<Attribute>, Errno> {
-    // A descriptor of this kind has no attributes of its own; the link below /proc leads to the very file.
+    // xattr calls do not work on an `O_PATH` descriptor, but its link in `/proc` refers to exactly the same file.
     let path = format!("/proc/self/fd/{}", node.as_raw_fd());
     let names = value(|buffer| rustix::fs::listxattr(path.as_str(), buffer))?.unwrap_or_default();
     let mut names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| belongs(name)).collect();
     names.sort_unstable();
     let mut found = Vec::with_capacity(names.len());
     for name in names {
-        // It may have been taken away meanwhile.
+        // The xattr may have been removed since it was listed.
         if let Some(value) = value(|buffer| rustix::fs::getxattr(path.as_str(), name, buffer))? {
             found.push((name.to_vec(), value));
         }
@@ -36,14 +36,14 @@ pub(super) fn read(node: &OwnedFd) -> Result<Vec<Attribute>, Errno> {
     Ok(found)
 }
 
-/// Whether overlayfs shows nothing of the directories below this one.
+/// Returns whether a directory is opaque, so that overlayfs hides its contents in lower layers.
 pub(super) fn is_opaque(dir: &OwnedFd) -> Result<bool, Errno> {
     let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
     let found = value(|buffer| rustix::fs::getxattr(path.as_str(), crate::rootfs::OPAQUE_XATTR, buffer))?;
     Ok(found.as_deref() == Some(b"y"))
 }
 
-/// Reads a value or a list; `None` if there is none, or the file system has no attributes.
+/// Reads an xattr value or name list. Returns `None` if it does not exist or the filesystem does not support xattrs.
 fn value(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Option<Vec<u8>>, Errno> {
     for size in [512, VALUE_LIMIT] {
         let mut buffer = vec![0; size];

@@ -1,4 +1,4 @@
-//! What a container has changed: its upper directory against the layers below.
+//! Computes a container's filesystem changes by comparing its upper directory with the lower layers.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -13,31 +13,31 @@ use super::{Root, attributes};
 use crate::error::Result;
 use crate::rootfs::{Found, MergedDir, MergedRoot, is_whiteout};
 
-/// How a path differs.
+/// The way in which a path differs from the lower layers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ChangeKind {
-    /// It, or something in it, is another than below.
+    /// The path, or something under it, differs from the lower layers.
     Modified,
-    /// It is not below.
+    /// The path does not exist in the lower layers.
     Added,
-    /// It is only below.
+    /// The path exists only in the lower layers.
     Deleted,
 }
 
-/// One path that differs.
+/// A path that differs from the lower layers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// How.
     pub kind: ChangeKind,
-    /// Absolute, in the container.
+    /// The absolute path in the container.
     pub path: Vec<u8>,
 }
 
-/// Tells every difference between `upper` over `lower` (topmost first) and `lower` alone, sorted by name, a directory before
-/// what is in it. Of a deleted directory only its own name is told, of an added one everything.
+/// Calls `on_change` for every change that `upper` makes to `lower` (topmost first). Changes are sorted by name, with a
+/// directory before its contents. A deleted directory is reported without its contents, and an added directory with all
+/// of them.
 ///
 /// # Errors
-/// [`crate::Error::Io`]; whatever `tell` fails with.
+/// Returns [`crate::Error::Io`] or the error from `on_change`.
 pub fn changes(upper: &Path, lower: &[PathBuf], tell: &mut dyn FnMut(Change) -> Result<()>) -> Result<()> {
     let root = Node::new(Root::open(upper)?.node(b"")?).map_err(|error| failed(b"/", error))?;
     let below = MergedDir::root(lower)?;
@@ -49,13 +49,14 @@ pub fn changes(upper: &Path, lower: &[PathBuf], tell: &mut dyn FnMut(Change) -> 
 struct Diff<'a> {
     lower: MergedRoot,
     mount_points: BTreeSet<Vec<u8>>,
-    /// Directories above the present one that have been told already; one flag a level.
+    /// For each ancestor of the current directory, whether it has already been reported.
     told: Vec<bool>,
     tell: &'a mut dyn FnMut(Change) -> Result<()>,
 }
 
 impl Diff<'_> {
-    /// The children of `dir` against `below`; with `opaque`, what is only below is deleted.
+    /// Compares the children of `dir` with `below`. If `opaque` is set, entries that exist only in `below` count as
+    /// deleted.
     fn directory(
         &mut self,
         dir: &Node,
@@ -125,7 +126,7 @@ impl Diff<'_> {
         Ok(())
     }
 
-    /// Tells a change, and before it the directories above that weren't told: they have changed inside.
+    /// Reports a change, after reporting as modified any ancestor directories that have not been reported yet.
     fn say(&mut self, kind: ChangeKind, path: &[u8]) -> Result<()> {
         let mut ends = path.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(end, _)| end);
         for told in &mut self.told {
@@ -142,7 +143,8 @@ fn absolute(path: &[u8]) -> Vec<u8> {
     [b"/", path].concat()
 }
 
-/// Docker's rule: kind, mode, owner, device and capabilities; of what is no directory also size and time.
+/// Returns whether a file has changed, using Docker's rule: compares type, mode, owner, device and capabilities, and
+/// for non-directories also size and mtime.
 fn differs(old: &Found, new: &Node, path: &str) -> Result<bool> {
     let (stat, fd): (Stat, OwnedFd) = match old {
         Found::Dir(dir) => {

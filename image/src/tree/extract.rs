@@ -1,4 +1,4 @@
-//! An archive into a tree that others may change meanwhile.
+//! Extracts an archive into a tree that other processes may modify concurrently.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -15,72 +15,75 @@ use crate::archive::{Counted, Decoder, Entry, Kind, Limits, Proportionate, TarRe
 use crate::error::{Error, Result};
 use crate::snapshot::{c_string, components, remove_at};
 
-/// Entries of one archive; a copy may have more than an image layer.
+/// Maximum number of entries in one archive. A copy may have more entries than an image layer.
 const ENTRIES: u64 = 20_000_000;
 const COPY_BUFFER: usize = 256 << 10;
 
-/// Whose the files become.
+/// Selects the owner of extracted files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// Whose they were, as numbers of this user namespace; with set-user-id bits and capabilities.
+    /// Preserve the archive's owners, interpreted as IDs in the given user namespace. Also preserves setuid bits and
+    /// capabilities.
     Kept(IdMap),
-    /// This user's and group's, as numbers of the host.
+    /// Use this user ID and group ID, as seen by the host.
     Of(u32, u32),
-    /// The caller's; without set-user-id bits and privileged attributes, as the archive may be a stranger's.
+    /// Use the calling user. Drops setuid bits and privileged xattrs, because the archive may be untrusted.
     Caller,
 }
 
-/// What happens where a directory meets something else of the same name.
+/// The action to take when a directory and a non-directory have the same path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conflicts {
-    /// The copy fails (`cp`).
+    /// Fail the extraction, as `cp` does.
     Refused,
-    /// What the archive has replaces what is there.
+    /// Replace the existing file with the archive's entry.
     Replaced,
 }
 
-/// How paths in the archive are resolved.
+/// Selects how paths in the archive are resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Within {
-    /// Links lead where they lead for a process that has the root as its own.
+    /// Follow symlinks as a process chrooted into the root would.
     Root,
-    /// Below the directory and through no link at all.
+    /// Stay under the directory and follow no symlinks.
     Directory,
 }
 
-/// How to extract.
+/// Options for [`extract`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExtractOptions {
-    /// Whose the files become.
+    /// The owner of the extracted files.
     pub owner: Owner,
-    /// Directories against files.
+    /// The action to take when a directory and a non-directory have the same path.
     pub conflicts: Conflicts,
-    /// A directory that is there keeps its owner, mode and time.
+    /// Whether existing directories keep their owner, mode and mtime.
     pub keep_directories: bool,
-    /// Links in paths.
+    /// How symlinks in paths are resolved.
     pub within: Within,
-    /// The only top-level name that the archive may contain, and the name that it is extracted as. `.` stands for the
-    /// directory itself. Other entries are rejected, so the sender cannot overwrite files beside the requested one.
+    /// The only top-level name that the archive may contain, and the name to extract it as. `.` stands for the
+    /// directory itself. Other entries are rejected, so that the sender cannot overwrite files next to the requested
+    /// one.
     pub rename: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// What was extracted.
+/// Statistics about an extraction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Extracted {
-    /// Entries.
+    /// Number of entries extracted.
     pub entries: u64,
-    /// Bytes of file content.
+    /// Total size of file contents, in bytes.
     pub bytes: u64,
-    /// Extended attributes that the file system there cannot hold.
+    /// Number of xattrs that were dropped because the destination filesystem does not support them.
     pub dropped_attributes: u64,
 }
 
-/// Reads an archive (plain, gzip or zstd) and makes what it has in the directory `at` below `root`, which must exist; the
-/// directory itself stays as it is.
+/// Extracts an archive (uncompressed, gzip or zstd) into the existing directory `at` under `root`. The metadata of that
+/// directory is not changed.
 ///
 /// # Errors
-/// [`Error::NoSuchPath`] and [`Error::Rootfs`] if `at` is no directory, [`Error::InvalidArchive`],
-/// [`Error::InvalidEntry`], [`Error::LimitExceeded`] for a bomb, [`Error::Io`]. What was made until then stays.
+/// Returns [`Error::NoSuchPath`] or [`Error::Rootfs`] if `at` is not a directory, [`Error::InvalidArchive`],
+/// [`Error::InvalidEntry`], [`Error::LimitExceeded`] for a decompression bomb, or [`Error::Io`]. Files extracted before
+/// the error are left in place.
 pub fn extract(source: impl Read, root: &Root, at: &[u8], options: ExtractOptions) -> Result<Extracted> {
     let mut work = Extraction::new(root, at, options)?;
     let (source, taken) = Counted::new(source);
@@ -92,7 +95,7 @@ pub fn extract(source: impl Read, root: &Root, at: &[u8], options: ExtractOption
         work.done.entries += 1;
     }
     work.leave(None)?;
-    // The sender writes on to the end of its blocks.
+    // Drain the padding that the sender writes after the last entry.
     let mut rest = tar.into_inner();
     io::copy(&mut rest, &mut io::sink()).map_err(|error| Error::io("read", "the archive", error))?;
     Ok(work.done)
@@ -103,12 +106,12 @@ struct Extraction<'a> {
     at: Vec<u8>,
     options: ExtractOptions,
     rules: ResolveFlags,
-    /// The last parent: entries mostly come directory by directory.
+    /// The most recently opened parent directory, cached because entries usually arrive grouped by directory.
     cached: Option<(Vec<u8>, OwnedFd)>,
-    /// Directories that are being filled, each in the one before, with their times: set when the archive has left them, because to fill
-    /// a directory changes its own.
+    /// The stack of nested directories being populated, with their mtimes. Adding entries changes a directory's mtime,
+    /// so it is set only after the archive has moved on.
     filling: Vec<(Vec<u8>, (i64, u32))>,
-    /// When the work began, as file systems count.
+    /// The start time of the extraction, from the coarse clock that filesystems use for timestamps.
     begun: (i64, i64),
     buffer: Vec<u8>,
     done: Extracted,
@@ -161,7 +164,7 @@ impl<'a> Extraction<'a> {
         Ok(entry)
     }
 
-    /// Opens the directory `path` below the one that is extracted to.
+    /// Opens the directory `path`, relative to the destination directory.
     fn open(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
         let path = match (self.at.is_empty(), path.is_empty()) {
             (_, true) => self.at.clone(),
@@ -171,7 +174,7 @@ impl<'a> Extraction<'a> {
         resolve_at(self.root.fd(), &path, OFlags::RDONLY | OFlags::DIRECTORY, self.rules)
     }
 
-    /// The directory of an entry, made with those above it where it is missing.
+    /// Opens an entry's parent directory, creating it and its ancestors if they are missing.
     fn parent(&mut self, entry: &Entry, dirs: &[&[u8]]) -> Result<OwnedFd> {
         let path = dirs.join(&b'/');
         self.leave(Some(&path))?;
@@ -186,7 +189,8 @@ impl<'a> Extraction<'a> {
         };
         let copy = fd.try_clone().map_err(|error| failed(entry, error))?;
         let stat = rustix::fs::fstat(&fd).map_err(|error| failed(entry, error))?;
-        // An archive that comes back to a directory finds the time there that the directory was given when it was left.
+        // If the archive returns to a directory, the directory already has its final mtime. Remember that mtime so that
+        // it can be restored.
         let (changed, modified) =
             ((stat.st_ctime, stat.st_ctime_nsec as i64), (stat.st_mtime, stat.st_mtime_nsec as i64));
         if changed >= self.begun && changed != modified && self.filling.last().is_none_or(|(last, _)| *last != path) {
@@ -196,14 +200,14 @@ impl<'a> Extraction<'a> {
         Ok(copy)
     }
 
-    /// Gives the directories their times that `next` is not in; without one all.
+    /// Sets the mtimes of the pending directories that do not contain `next`, or of all of them if `next` is `None`.
     fn leave(&mut self, next: Option<&[u8]>) -> Result<()> {
         let is_in = |dir: &[u8]| {
             let rest = next.and_then(|next| next.strip_prefix(dir));
             rest.is_some_and(|rest| dir.is_empty() || rest.is_empty() || rest[0] == b'/')
         };
         while let Some((path, mtime)) = self.filling.pop_if(|(path, _)| !is_in(path)) {
-            // Somebody may have taken it away already.
+            // Another process may have removed the directory.
             if let Ok(dir) = self.open(&path) {
                 let set = rustix::fs::futimens(&dir, &times(mtime));
                 set.map_err(|error| Error::io("set the time of", String::from_utf8_lossy(&path), error))?;
@@ -238,7 +242,7 @@ impl<'a> Extraction<'a> {
             return Err(Error::entry(&entry.path, "it is a device node, which is not copied: make it with mknod"));
         }
         let parts = components(&entry.path)?;
-        // The directory itself stays as it is.
+        // An entry for the destination directory itself is ignored.
         let Some((name, dirs)) = parts.split_last() else { return Ok(()) };
         let name = c_string(name)?;
         let parent = self.parent(entry, dirs)?;
@@ -261,7 +265,7 @@ impl<'a> Extraction<'a> {
         if old.is_some() {
             self.cached = None;
             match remove_at(&parent, &name) {
-                // Something is mounted on it, as on /etc/hosts: it is written in place.
+                // The file is a mount point, such as `/etc/hosts`, so overwrite it in place.
                 Err(Errno::BUSY) if matches!(entry.kind, Kind::File(_)) => {
                     return self.overwrite(&parent, &name, entry, content);
                 }
@@ -346,8 +350,8 @@ impl<'a> Extraction<'a> {
         linked.map_err(|error| failed(entry, error))
     }
 
-    /// Symlinks, fifos and harmless devices. Their name may mean something else right after they are made, so nothing here
-    /// follows it, and the mode comes with the making.
+    /// Creates a symlink, FIFO or harmless device. Another process may replace it immediately, so the name is never
+    /// followed, and the mode is set at creation.
     fn special(&mut self, parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<()> {
         let failed = |error: Errno| failed(entry, error);
         let mode = Mode::from_raw_mode(self.mode(entry));
@@ -365,7 +369,7 @@ impl<'a> Extraction<'a> {
         rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW).map_err(failed)
     }
 
-    /// Owner, mode, then attributes: chown clears set-user-id bits and capabilities, so it comes first.
+    /// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and capabilities.
     fn dress(&mut self, fd: impl AsFd, entry: &Entry) -> Result<()> {
         let failed = |error: Errno| failed(entry, error);
         if let Some((uid, gid)) = self.owner(entry)? {
@@ -387,7 +391,8 @@ impl<'a> Extraction<'a> {
     fn mode(&self, entry: &Entry) -> u32 {
         match self.options.owner {
             Owner::Kept(_) => entry.mode & 0o7777,
-            // Whoever made the archive must not get a program that runs as somebody else.
+            // Drop setuid and setgid, so that the archive's author cannot plant an executable that runs as another
+            // user.
             Owner::Of(..) | Owner::Caller => entry.mode & 0o1777,
         }
     }
@@ -419,7 +424,7 @@ fn failed(entry: &Entry, error: impl Into<io::Error>) -> Error {
     Error::io("write", String::from_utf8_lossy(&entry.path), error)
 }
 
-/// Why an entry's directory can't be had.
+/// Converts a failure to open an entry's directory into an error.
 fn lost(entry: &Entry, error: Errno) -> Error {
     let reason = match error {
         Errno::NOTDIR => "a parent is not a directory",
@@ -464,7 +469,7 @@ mod tests {
                 .max(add(&format!("{name}/file"), Kind::File(0)))
         });
         assert_eq!(most.max(), Some(2), "as many are remembered as lie in each other");
-        // An archive may come back to a directory, and may put files where one was.
+        // An archive may return to an earlier directory, and may add files to a directory that already existed.
         add("top/7/later", Kind::File(0));
         add("before/file", Kind::File(0));
         work.leave(None).unwrap();

@@ -1,11 +1,12 @@
-//! Users and groups as a container's user namespace numbers them.
+//! Maps user and group IDs between the host and a container's user namespace.
 
 use std::io;
 
-/// What an id is that a namespace has no number for (`/proc/sys/kernel/overflowuid`).
+/// The ID that stands for an unmapped ID (`/proc/sys/kernel/overflowuid`).
 const OVERFLOW: u32 = 65_534;
 
-/// Runs of ids: the first inside, the first outside, how many. Empty: both sides are the same.
+/// The UID and GID mappings of a user namespace. Each range is (first ID inside, first ID outside, count). An empty
+/// list is the identity mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdMap {
     uids: Vec<(u32, u32, u32)>,
@@ -13,27 +14,27 @@ pub struct IdMap {
 }
 
 impl IdMap {
-    /// Reads the texts of `/proc/PID/uid_map` and `gid_map` (user_namespaces(7)).
+    /// Parses the contents of `/proc/PID/uid_map` and `gid_map` (user_namespaces(7)).
     ///
     /// # Errors
-    /// If a line isn't three numbers.
+    /// Returns an error if a line does not consist of three numbers.
     pub fn parse(uids: &str, gids: &str) -> io::Result<IdMap> {
         Ok(IdMap { uids: runs(uids)?, gids: runs(gids)? })
     }
 
-    /// The container's root user and group as the host sees them.
+    /// Returns the host UID and GID of the container's root user.
     #[must_use]
     pub fn root(&self) -> Option<(u32, u32)> {
         self.outside((0, 0))
     }
 
-    /// User and group as the container sees them.
+    /// Maps a host UID and GID to the container's. Unmapped IDs become the overflow ID.
     pub(super) fn inside(&self, (uid, gid): (u32, u32)) -> (u32, u32) {
         let map = |runs: &[(u32, u32, u32)], id| translate(runs, id, true).unwrap_or(OVERFLOW);
         (map(&self.uids, uid), map(&self.gids, gid))
     }
 
-    /// User and group as the host sees them; `None` if the container has no such one.
+    /// Maps a container UID and GID to the host's. Returns `None` if either is unmapped.
     pub(super) fn outside(&self, (uid, gid): (u32, u32)) -> Option<(u32, u32)> {
         Some((translate(&self.uids, uid, false)?, translate(&self.gids, gid, false)?))
     }

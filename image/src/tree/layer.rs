@@ -1,5 +1,5 @@
-//! An overlayfs upper directory as an image layer: overlayfs's whiteouts and opaque directories turned into those of the
-//! OCI image specification ("Layer").
+//! Converts an overlayfs upper directory to an image layer. overlayfs whiteouts and opaque directories become their
+//! equivalents in the OCI image specification ("Layer").
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -17,31 +17,32 @@ use crate::rootfs::{MergedRoot, is_whiteout};
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
-/// What went into an archive.
+/// Statistics about a written archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Packed {
-    /// Entries, whiteouts included.
+    /// Number of entries, including whiteouts.
     pub entries: u64,
-    /// Bytes of file content.
+    /// Total size of file contents, in bytes.
     pub bytes: u64,
-    /// Sockets that were left out: archives don't have them.
+    /// Number of sockets that were skipped, because tar cannot represent them.
     pub sockets: u64,
 }
 
-/// What a layer leaves out and levels.
+/// Options that exclude paths from a layer and clamp its timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LayerRules {
-    /// Paths that are there only because something was mounted on them, without slashes at their ends.
+    /// Paths that exist only as mount points, without leading or trailing slashes.
     pub mount_points: Vec<Vec<u8>>,
-    /// No file is younger than so many seconds since the epoch.
+    /// Upper limit for mtimes, in seconds since the Unix epoch. Later mtimes are clamped to it.
     pub newest: Option<i64>,
 }
 
-/// Writes the upper directory of a container over `lower` (topmost first) as a layer. Mount points that the runtime itself
-/// has made are no part of it.
+/// Writes a container's upper directory as a layer on top of `lower` (topmost first). Omits mount points that the
+/// runtime created.
 ///
 /// # Errors
-/// [`Error::InvalidEntry`] for a device that no image may have or a name that means a whiteout; [`Error::Io`].
+/// Returns [`Error::InvalidEntry`] for a device that is not allowed in images or a file name with the whiteout prefix,
+/// or [`Error::Io`].
 pub fn layer(upper: &Path, lower: &[PathBuf], ids: &IdMap, rules: &LayerRules, out: impl Write) -> Result<Packed> {
     let root = Node::new(Root::open(upper)?.node(b"")?).map_err(|error| failed(b"/", error))?;
     let mut packer = Packer::new(ids, out);
@@ -56,7 +57,7 @@ pub fn layer(upper: &Path, lower: &[PathBuf], ids: &IdMap, rules: &LayerRules, o
     writer.packer.finish()
 }
 
-/// Whether a node of an upper directory is there only because the runtime needed something to mount on.
+/// Returns whether a file in an upper directory exists only because the runtime needed a mount point.
 pub(super) fn is_mount_point(node: &Node, path: &[u8], lower: &MergedRoot, known: &BTreeSet<Vec<u8>>) -> Result<bool> {
     if !known.contains(path) {
         return Ok(false);
@@ -121,7 +122,7 @@ impl<W: Write> Layer<'_, W> {
         self.contents(node, path, depth + 1)
     }
 
-    /// An empty file whose name says what is deleted.
+    /// Writes a whiteout marker: an empty file whose name identifies what is deleted.
     fn marker(&mut self, path: Vec<u8>) -> Result<()> {
         self.packer.packed.entries += 1;
         let entry = Entry { path, kind: Kind::File(0), mode: 0, uid: 0, gid: 0, mtime: (0, 0), xattrs: Vec::new() };

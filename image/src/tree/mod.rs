@@ -1,12 +1,16 @@
-//! File trees that somebody else may change meanwhile, as archives: a container's files while it runs.
+//! Race-safe archiving of file trees that another process may modify concurrently, such as the files of a running
+//! container.
 //!
-//! Whoever owns the tree may swap a directory for a link between any two steps. So every path is resolved by the kernel
-//! below one directory that was opened once (`openat2`, `RESOLVE_IN_ROOT`), every node is opened without following it and
-//! looked at before it is read, and everything is done to descriptors, never to paths.
+//! The tree's owner may replace a directory with a symlink between any two steps. Therefore the kernel resolves every
+//! path under one directory that is opened once (`openat2` with `RESOLVE_IN_ROOT`), every file is opened without
+//! following symlinks and inspected before it is read, and all operations use descriptors rather than paths.
 //!
-//! - [`Root`]: a directory that nothing leads out of · [`pack`]: a tree into an archive · [`extract`]: an archive into a tree
-//! - [`layer`]: an overlayfs upper directory as an image layer · [`changes`]: what differs from the layers below
-//! - [`bytes`]: how much there is
+//! - [`Root`]: a directory that paths cannot escape
+//! - [`pack`]: writes a tree to an archive
+//! - [`extract`]: extracts an archive into a tree
+//! - [`layer`]: converts an overlayfs upper directory to an image layer
+//! - [`changes`]: lists the differences from the lower layers
+//! - [`bytes`]: computes the size of a directory
 
 mod attributes;
 mod changes;
@@ -36,20 +40,20 @@ pub use remove::{remove, remove_directory};
 pub use root::{PathStat, Root};
 pub use size::bytes;
 
-/// What a descriptor opened with `O_PATH` is, as an archive's entry named `path`; `None` for a socket.
+/// Builds an archive entry named `path` for a descriptor opened with `O_PATH`. Returns `None` for a socket.
 pub(crate) fn describe(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
     let failed = |error| pack::failed(path, error);
     let node = node::Node::new(fd).map_err(failed)?;
     node.entry(path, &IdMap::default()).map_err(failed)
 }
 
-/// The content of a regular file that was opened with `O_PATH`.
+/// Reopens a regular file for reading, given its `O_PATH` descriptor.
 pub(crate) fn content(fd: OwnedFd, path: &[u8]) -> Result<File> {
     let failed = |error| pack::failed(path, error);
     node::Node::new(fd).and_then(|node| node.content()).map_err(failed)
 }
 
-/// Files that the runtime puts into every container's own layer to mount on: they are nobody's change.
+/// Mount points that the runtime creates in every container's writable layer. They do not count as changes.
 const MOUNT_POINTS: [&[u8]; 11] = [
     b"dev",
     b"dev/console",

@@ -1,4 +1,4 @@
-//! One node of a tree: opened without following or touching it, then looked at, then read.
+//! A file in a tree. It is opened with `O_PATH` without following symlinks, then inspected, and only then read.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -12,10 +12,10 @@ use super::{IdMap, attributes};
 use crate::archive::{Entry, Kind};
 use crate::error::{Error, Result};
 
-/// The most names of one directory; they are sorted in memory.
+/// Maximum number of entries in one directory, because their names are sorted in memory.
 const NAMES_LIMIT: usize = 1_000_000;
 
-/// A file, directory or whatever else, held by a descriptor that can neither block nor wake a device.
+/// A file of any type, held by an `O_PATH` descriptor, which cannot block or activate a device.
 pub(super) struct Node {
     pub(super) fd: OwnedFd,
     pub(super) stat: Stat,
@@ -27,7 +27,7 @@ impl Node {
         Ok(Node { fd, stat })
     }
 
-    /// The child `name` of a directory; `None` if it is gone.
+    /// Opens the child `name` of this directory. Returns `None` if it no longer exists.
     pub(super) fn child(&self, name: &CStr) -> Result<Option<Node>, Errno> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         match rustix::fs::openat(&self.fd, name, flags, Mode::empty()) {
@@ -41,13 +41,13 @@ impl Node {
         FileType::from_raw_mode(self.stat.st_mode)
     }
 
-    /// What identifies a file that has several names; `None` if it has one.
+    /// Returns the device and inode of a file with several hard links, or `None` for other files.
     pub(super) fn identity(&self) -> Option<(u64, u64)> {
         let shared = self.kind() != FileType::Directory && self.stat.st_nlink > 1;
         shared.then_some((self.stat.st_dev, self.stat.st_ino))
     }
 
-    /// A directory's names, sorted.
+    /// Returns the sorted names of this directory's entries.
     pub(super) fn names(&self, path: &[u8]) -> Result<Vec<CString>> {
         let failed = |error: Errno| Error::io("read", String::from_utf8_lossy(path), error);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -68,14 +68,14 @@ impl Node {
         Ok(names)
     }
 
-    /// Opens the content of a regular file: of this very one, whatever has its name by now.
+    /// Opens this regular file for reading. It is the same inode even if the name has since been replaced.
     pub(super) fn content(&self) -> Result<File, Errno> {
         let path = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         rustix::fs::open(path.as_str(), flags, Mode::empty()).map(File::from)
     }
 
-    /// As an archive's entry named `path`; `None` for sockets, which archives don't have.
+    /// Builds an archive entry named `path` for this file. Returns `None` for sockets, which tar cannot represent.
     pub(super) fn entry(&self, path: &[u8], ids: &IdMap) -> Result<Option<Entry>, Errno> {
         let stat = &self.stat;
         let device = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
@@ -93,7 +93,7 @@ impl Node {
             path.push(b'/');
         }
         let (uid, gid) = ids.inside((stat.st_uid, stat.st_gid));
-        // A symlink's own attributes are the host's business only.
+        // The xattrs of a symlink are only relevant to the host.
         let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { attributes::read(&self.fd)? };
         Ok(Some(Entry { path, kind, mode: stat.st_mode & 0o7777, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
     }

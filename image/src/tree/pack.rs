@@ -1,4 +1,4 @@
-//! A tree into an archive.
+//! Writes a file tree to an archive.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -11,17 +11,20 @@ use super::{IdMap, Packed, Root};
 use crate::archive::{Kind, TarWriter};
 use crate::error::{Error, Result};
 
-/// The deepest tree, in directories: each costs a descriptor while it is read.
+/// Maximum directory depth. Each level holds a file descriptor while it is being read.
 const DEPTH_LIMIT: usize = 512;
-/// Files with several names that are remembered; further ones are stored once a name, which is whole, only larger.
+/// Maximum number of hard-linked files that are tracked. Beyond that, each link is stored as a full copy, which is
+/// correct but larger.
 const LINKS_LIMIT: usize = 200_000;
 
-/// Writes what is at `path` below `root` as an archive whose first entry is named `name`; a directory's entries begin with
-/// that name. `.` stands for what is in a directory; without a name there is no entry for the directory itself. The last component of `path` is not followed, unless it ends with a
-/// slash or a dot.
+/// Writes the file or directory at `path` under `root` to an archive, as an entry called `name`.
+///
+/// The entries of a directory are prefixed with `name`. The name `.` stands for the directory's contents, and an empty
+/// name omits the entry for the directory itself. The last component of `path` is not followed if it is a symlink,
+/// unless `path` ends with a slash or a dot.
 ///
 /// # Errors
-/// [`Error::NoSuchPath`], [`Error::Io`], [`Error::LimitExceeded`].
+/// Returns [`Error::NoSuchPath`], [`Error::Io`] or [`Error::LimitExceeded`].
 pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write) -> Result<Packed> {
     let node = Node::new(root.node(path)?).map_err(|error| failed(path, error))?;
     let mut packer = Packer::new(ids, out);
@@ -29,11 +32,8 @@ pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write)
     packer.finish()
 }
 
-/// Writes these files, symlinks and directories, each without what is in it, as an archive: what is at a path below `root`
-/// under its name there. What has gone meanwhile is left out, as is what is neither of the three.
-///
-/// # Errors
-/// [`Error::Io`].
+/// Writes individual files, symlinks and directories to an archive, without recursing. Each item of `entries` is a path
+/// under `root` and its name in the archive. Missing paths and other file types are skipped.
 pub fn pack_each<'p>(
     root: &Root,
     entries: impl IntoIterator<Item = (&'p [u8], &'p [u8])>,
@@ -54,14 +54,14 @@ pub fn pack_each<'p>(
     packer.finish()
 }
 
-/// Writes nodes one after the other.
+/// Writes files to a tar archive one at a time.
 pub(super) struct Packer<'a, W> {
     pub(super) tar: TarWriter<W>,
     ids: &'a IdMap,
-    /// Files with several names: device and inode, and the first name.
+    /// Hard-linked files written so far: maps device and inode to the first path.
     links: HashMap<(u64, u64), Vec<u8>>,
     pub(super) packed: Packed,
-    /// No file is younger.
+    /// Upper limit for mtimes, in seconds since the Unix epoch.
     pub(super) newest: Option<i64>,
 }
 
@@ -89,7 +89,7 @@ impl<'a, W: Write> Packer<'a, W> {
                 path.push(b'/');
             }
             path.extend_from_slice(name.to_bytes());
-            // What is gone by now was not there when the directory is looked at again.
+            // Skip entries that were removed after the directory was listed.
             if let Some(child) = node.child(&name).map_err(|error| failed(path, error))? {
                 self.tree(&child, path, depth + 1)?;
             }
@@ -98,7 +98,7 @@ impl<'a, W: Write> Packer<'a, W> {
         Ok(())
     }
 
-    /// Writes one node, without what is in it.
+    /// Writes the entry for one file or directory, without recursing.
     pub(super) fn put(&mut self, node: &Node, path: &[u8]) -> Result<()> {
         let failed = |error| failed(path, error);
         let Some(mut entry) = node.entry(path, self.ids).map_err(failed)? else {

@@ -1,4 +1,4 @@
-//! What goes from a tree that others may change meanwhile.
+//! Removes files from a tree that other processes may modify concurrently.
 
 use std::path::Path;
 
@@ -9,11 +9,11 @@ use super::Root;
 use crate::error::{Error, Result};
 use crate::snapshot::{c_string, components, remove_at, remove_tree};
 
-/// Removes what is at `path` below `root`, with all that is in it. Links lead where they lead for a process that has the root
-/// as its own, but the last component is not followed. What is not there is no error; the root itself stays.
+/// Recursively removes `path` under `root`. Symlinks are followed as a process chrooted into the root would follow
+/// them, except in the last component. A missing path is not an error, and the root itself is never removed.
 ///
 /// # Errors
-/// [`Error::InvalidEntry`] for a path that no file has, [`Error::Io`].
+/// Returns [`Error::InvalidEntry`] for an invalid path, or [`Error::Io`].
 pub fn remove(root: &Root, path: &[u8]) -> Result<()> {
     let failed = |error: Errno| Error::io("remove", String::from_utf8_lossy(path), error);
     let parts = components(path)?;
@@ -27,11 +27,11 @@ pub fn remove(root: &Root, path: &[u8]) -> Result<()> {
 
 /// Removes a directory that a container has written to. A missing directory is not an error.
 ///
-/// Use this instead of [`std::fs::remove_dir_all`], which recurses once per level: a container can nest directories deeply
-/// enough to overflow the stack.
+/// Use this instead of [`std::fs::remove_dir_all`], which recurses once per level: a container can nest directories
+/// deeply enough to overflow the stack.
 ///
 /// # Errors
-/// [`Error::Io`], also if `path` is not a directory.
+/// Returns [`Error::Io`], including when `path` is not a directory.
 pub fn remove_directory(path: &Path) -> Result<()> {
     if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
         return Err(Error::io("remove", path.display(), Errno::NOTDIR));

@@ -1,4 +1,4 @@
-//! A directory that nothing leads out of, and lookups in it.
+//! Path lookups confined to a root directory that they cannot escape.
 
 use std::convert::Infallible;
 use std::os::fd::{AsFd, OwnedFd};
@@ -10,43 +10,44 @@ use rustix::io::Errno;
 use crate::error::{Error, Result};
 use crate::links;
 
-/// How often a lookup is tried again that a rename elsewhere on the machine has disturbed (openat2(2), EAGAIN).
+/// Maximum number of attempts for a lookup that a concurrent rename anywhere on the host interrupts (openat2(2),
+/// `EAGAIN`).
 const ATTEMPTS: usize = 1000;
 
-/// The root of a file tree.
+/// An open directory that serves as the root for path lookups.
 #[derive(Debug)]
 pub struct Root(OwnedFd);
 
-/// What is at a path.
+/// The metadata of a path in a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathStat {
-    /// Bytes of a file.
+    /// File size in bytes.
     pub size: u64,
-    /// Kind and permission bits, as stat(2) has them.
+    /// File type and permission bits, as in stat(2).
     pub mode: u32,
-    /// Nanoseconds since the epoch.
+    /// Modification time, in nanoseconds since the Unix epoch.
     pub modified: i64,
-    /// Where a symlink leads in the end, as an absolute path in the tree; as far as it could be followed.
+    /// For a symlink, its final target as an absolute path in the tree, resolved as far as possible.
     pub target: Option<Vec<u8>>,
 }
 
 impl Root {
-    /// The tree below the directory that `dir` is open on.
+    /// Creates a root from an open directory descriptor.
     pub fn new(dir: OwnedFd) -> Root {
         Root(dir)
     }
 
-    /// The tree below the directory at `path`.
+    /// Opens the directory at `path` as a root.
     ///
     /// # Errors
-    /// [`Error::Io`] if it isn't a directory.
+    /// Returns [`Error::Io`] if `path` is not a directory.
     pub fn open(path: &Path) -> Result<Root> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(CWD, path, flags, Mode::empty());
         fd.map(Root).map_err(|error| Error::io("open", path.display(), error))
     }
 
-    /// Opens `path`, which may begin with a slash. Whatever its links say, it is below this root.
+    /// Opens `path`, which may be absolute. Symlinks cannot escape this root.
     pub(super) fn resolve(&self, path: &[u8], flags: OFlags) -> Result<OwnedFd, Errno> {
         let within = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
         resolve_at(&self.0, path, flags, within)
@@ -56,10 +57,11 @@ impl Root {
         &self.0
     }
 
-    /// What is at `path`; the last component is not followed unless a slash or a dot comes after it.
+    /// Returns the metadata of `path`. A symlink in the last component is not followed, unless `path` ends with a slash
+    /// or a dot.
     ///
     /// # Errors
-    /// [`Error::NoSuchPath`], [`Error::Io`].
+    /// Returns [`Error::NoSuchPath`] or [`Error::Io`].
     pub fn stat(&self, path: &[u8]) -> Result<PathStat> {
         let node = self.node(path)?;
         let stat = rustix::fs::fstat(&node).map_err(|error| failed("stat", path, error))?;
@@ -72,12 +74,13 @@ impl Root {
         })
     }
 
-    /// Opens what is at `path` without following or touching it.
+    /// Opens `path` with `O_PATH`, without following a symlink in the last component.
     pub(super) fn node(&self, path: &[u8]) -> Result<OwnedFd> {
         self.resolve(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(|error| failed("open", path, error))
     }
 
-    /// Where `path` leads, as text. Only a hint to the caller, who resolves it again: the tree may have changed by then.
+    /// Resolves the symlinks in `path` and returns the resulting path. The result is only a hint that the caller
+    /// resolves again, because the tree may have changed by then.
     fn follow(&self, path: &[u8]) -> Vec<u8> {
         let link = |here: &[u8]| -> Result<Option<Vec<u8>>, Infallible> {
             let node = self.resolve(here, OFlags::PATH | OFlags::NOFOLLOW);
@@ -89,7 +92,7 @@ impl Root {
     }
 }
 
-/// Opens `path` below `root` by these rules, again where the kernel asks for that.
+/// Opens `path` under `root` with the given resolve flags, retrying on `EAGAIN` and `EINTR`.
 pub(super) fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFlags) -> Result<OwnedFd, Errno> {
     let path = if path.is_empty() { b"." } else { path };
     for _ in 0..ATTEMPTS {
@@ -101,7 +104,7 @@ pub(super) fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: Res
     Err(Errno::AGAIN)
 }
 
-/// Where a node that was opened with `O_PATH` leads, if it is a symlink.
+/// Returns the target of a symlink opened with `O_PATH`, or `None` if the file is not a symlink.
 pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
     let stat: Stat = rustix::fs::fstat(node)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
@@ -110,7 +113,7 @@ pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
     rustix::fs::readlinkat(node, c"", Vec::new()).map(|target| Some(target.into_bytes()))
 }
 
-/// Whether `name` in `dir` exists, and what it is.
+/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
 pub(super) fn stat_at(dir: &OwnedFd, name: &std::ffi::CStr) -> Result<Option<Stat>, Errno> {
     match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),

@@ -1,12 +1,12 @@
-//! How much there is in a directory.
+//! Computes the size of a directory.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Bytes of the files below a directory, each counted once however many names it has; what cannot be read counts nothing.
-/// Symbolic links are not followed, nor are other file systems entered.
+/// Returns the total size in bytes of the files under a directory. Counts hard-linked files once and ignores unreadable
+/// ones. Does not follow symlinks or cross into other filesystems.
 pub fn bytes(directory: &Path) -> u64 {
     let Ok(top) = fs::symlink_metadata(directory) else { return 0 };
     let mut seen = BTreeSet::new();

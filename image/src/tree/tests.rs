@@ -54,7 +54,7 @@ fn a_tree_comes_back_as_it_was() {
     assert_eq!(rustix::fs::getxattr(to.join("a/file"), "user.note", &mut value[..]).unwrap(), 1);
     assert!(!to.join("a/socket").exists());
 
-    // For a caller who trusts nobody: no set-user-id bit, his own files.
+    // For an untrusted archive: the setuid bit is dropped and the caller owns the files.
     let cautious =
         ExtractOptions { owner: Owner::Caller, rename: Some(("a".into(), "n".into())), ..options(Within::Directory) };
     unpacked(&archive, &to, "", cautious).unwrap();
@@ -101,7 +101,7 @@ fn links_lead_nowhere_but_below_the_root() {
     assert!(matches!(open.stat(b"out/secret"), Err(Error::NoSuchPath { .. })));
     assert_eq!(open.stat(b"absolute").unwrap().target.as_deref(), Some(&b"/etc"[..]));
     assert_eq!(open.stat(b"absolute/").unwrap().target, None);
-    // Extraction through the same links.
+    // Extract through the same symlinks.
     let from = dir.path().join("from");
     fs::create_dir(&from).unwrap();
     fs::write(from.join("new"), "").unwrap();
@@ -112,7 +112,8 @@ fn links_lead_nowhere_but_below_the_root() {
     assert!(unpacked(&packed(&from, "new", "../new"), &root, "etc", options(Within::Root)).is_err());
 }
 
-/// CVE-2018-15664: a directory that is exchanged with a link to the host while it is copied into and out of.
+/// Regression test for CVE-2018-15664: a directory is swapped with a symlink to the host while files are copied into
+/// and out of it.
 #[test]
 fn a_tree_that_changes_under_the_copy_gets_nowhere() {
     let dir = tempfile::tempdir().unwrap();
@@ -149,7 +150,7 @@ fn a_tree_that_changes_under_the_copy_gets_nowhere() {
     assert!(!outside.join("planted").exists());
 }
 
-/// Two layers' worth of directories: what is below, and an upper directory as overlayfs leaves it.
+/// Creates a lower directory, and an upper directory as overlayfs would leave it.
 fn overlay(dir: &Path) -> (PathBuf, PathBuf) {
     let (lower, upper) = (dir.join("lower"), dir.join("upper"));
     for path in ["etc", "gone/deep", "opaque/old", "same"] {
@@ -245,7 +246,7 @@ fn what_goes_is_looked_up_below_the_root() {
     remove(&open, b"/").unwrap();
     assert!(!root.join("app/old").exists() && root.join("app/kept").exists());
     assert!(dir.path().join("outside").exists());
-    // A link goes, and not what it leads to.
+    // Removing a symlink does not remove its target.
     remove(&open, b"link").unwrap();
     assert!(!root.join("link").exists() && root.join("app/kept").exists());
     assert!(remove(&open, b"app/../app/kept").is_err());

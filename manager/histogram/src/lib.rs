@@ -1,18 +1,20 @@
-//! The histogram that openraft counts its batches in, in two kilobytes.
+//! A 2 KiB histogram for openraft's batch size statistics.
 //!
-//! openraft names the crate `base2histogram`, whose tables for sixteen resolutions take 24 MiB once the first of them is used. This one
-//! has the part of its interface that openraft compiles against, at the one resolution that openraft uses: four buckets an octave.
+//! openraft depends on the crate `base2histogram`, whose tables for sixteen resolutions take 24 MiB as soon as any of
+//! them is used. This replacement implements the part of that API that openraft compiles against, at the only
+//! resolution that openraft uses: four buckets per power of two.
 #![forbid(unsafe_code)]
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Buckets of one octave, as a power of two.
+/// Base-2 logarithm of the number of buckets per power of two.
 const SUB_BITS: u32 = 2;
-/// Values below four have a bucket each; then come 62 octaves of four.
+/// Number of buckets: one for each value below 4, then four for each of the remaining 62 powers of two.
 const BUCKETS: usize = 4 + 62 * 4;
 
-/// How often values of each size came. `T` is what the original can attach to a period; openraft attaches nothing.
+/// A histogram with logarithmic buckets. `T` is the per-period metadata type of the upstream `base2histogram` crate,
+/// which openraft does not use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Vec<u64>,
@@ -26,31 +28,31 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// An empty histogram.
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
         Self { counts: vec![0; BUCKETS], of: PhantomData }
     }
 
-    /// Counts one value.
+    /// Records one sample.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts one value so many times.
+    /// Records `times` samples of the same value.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if let Some(count) = self.counts.get_mut(bucket(value)) {
             *count = count.saturating_add(times);
         }
     }
 
-    /// How many values were counted.
+    /// Returns the number of recorded samples.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// Percentiles, each the least value of its bucket: at most a quarter below the true one.
+    /// Returns the percentiles. Each is the lower bound of its bucket, so it is at most 25% below the true value.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         let samples = self.total();
@@ -68,7 +70,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// The value of the sample of this rank, from 1.
+    /// Returns the lower bound of the bucket that holds the sample with this rank. Ranks start at 1.
     fn at_rank(&self, rank: u64) -> u64 {
         let mut seen = 0u64;
         for (index, count) in self.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
@@ -81,7 +83,7 @@ impl<T> Histogram<T> {
     }
 }
 
-/// The bucket of a value.
+/// Returns the index of the bucket that holds `value`.
 fn bucket(value: u64) -> usize {
     let octave = value.checked_ilog2().unwrap_or(0);
     match octave.checked_sub(SUB_BITS) {
@@ -90,7 +92,7 @@ fn bucket(value: u64) -> usize {
     }
 }
 
-/// The least value of a bucket.
+/// Returns the lower bound of a bucket.
 fn least(index: usize) -> u64 {
     match (index >> SUB_BITS).checked_sub(1) {
         None => index as u64,
@@ -98,9 +100,8 @@ fn least(index: usize) -> u64 {
     }
 }
 
-/// Percentiles of what a [`Histogram`] counted.
+/// Percentiles of the samples in a [`Histogram`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct PercentileStats {
     pub samples: u64,
     pub p0_1: u64,
@@ -120,20 +121,20 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Several histograms, printed one below the other.
+/// A text summary of several histograms, one per line.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart {
     rows: Vec<(String, PercentileStats)>,
 }
 
 impl AsciiChart {
-    /// A chart of nothing.
+    /// Creates an empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The chart with one more row.
+    /// Appends a row for `histogram` and returns the chart.
     #[must_use]
     #[allow(clippy::should_implement_trait, reason = "the name is the original's")]
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {

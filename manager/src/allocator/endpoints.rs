@@ -1,4 +1,4 @@
-//! Virtual addresses and published ports of services.
+//! Allocates VIPs and published ports for services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,16 +9,17 @@ use super::leases::services_part;
 use crate::scope::Scope;
 use crate::state::{BRIDGE, Command, State};
 
-/// Ports for those that ask for any, as Swarm's default range begins.
+/// The range for dynamically assigned ports. It starts at the same port as Swarm's default range.
 const PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
-/// What is not free. What users have asked for by number goes before what the allocator has given away.
+/// Addresses and ports that are in use. Those that users chose explicitly take precedence over allocated ones.
 struct Taken {
     fixed_addresses: BTreeSet<IpAddr>,
     addresses: BTreeSet<IpAddr>,
     fixed_ports: BTreeSet<(Protocol, u16)>,
     ports: BTreeSet<(Protocol, u16)>,
-    /// Nothing is free in a part before this number, so that many services do not each look through those before them.
+    /// For each address block, the offset below which no address is free. It saves each service from rescanning the
+    /// addresses of the services before it.
     full: BTreeMap<(NetworkId, IpSubnet), u128>,
 }
 
@@ -39,7 +40,7 @@ impl Taken {
     }
 }
 
-/// Brings each service's endpoint to what its spec asks for.
+/// Updates each service's VIPs and published ports to match its spec.
 pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
     let mut claimants = scope.claimants(state).filter(|service| !service.removing && may_claim(service)).peekable();
     if claimants.peek().is_none() {
@@ -55,13 +56,13 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
     }
 }
 
-/// Whether it has an address or a port, or may want one.
+/// Returns whether the service has, or may need, a VIP or a published port.
 fn may_claim(service: &Service) -> bool {
     let Service { spec, endpoint, .. } = service;
     !spec.ports.is_empty() || !spec.network.attachments().is_empty() || *endpoint != Endpoint::default()
 }
 
-/// Addresses that users have chosen for containers.
+/// Returns the static addresses that users have chosen for containers.
 pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
     let attachments = state.services.values().flat_map(|service| service.spec.network.attachments());
     let of_services =
@@ -82,8 +83,10 @@ fn vips(state: &State, service: &Service, taken: &mut Taken) -> Vec<Vip> {
     families.filter_map(|(network, four)| vip(network, four, service, taken)).collect()
 }
 
-/// The first network on which a service that has never run lacks an address of its own, as none is left there. One that
-/// has run goes on: its name means its tasks' addresses then, as that of a project's service on one node does anyway.
+/// Returns the first network that has no VIP left for a service that has never run.
+///
+/// A service that has already run continues without a VIP. Its name then resolves to its tasks' addresses, as it always
+/// does for a single-node Compose service.
 pub fn without_address<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
     let lacks = |network: &&Network| {
         let has = |four: bool| {
@@ -101,15 +104,16 @@ pub fn without_address<'a>(state: &'a State, service: &Service) -> Option<&'a Ne
     (is_spread && service.spec.endpoint_mode == EndpointMode::Vip && is_new()).then_some(lacking)
 }
 
-/// Where services have their addresses of a family on a network.
+/// Returns the network's VIP blocks for one address family.
 fn services_parts(network: &Network, four: bool) -> impl Iterator<Item = IpSubnet> {
     let of_family = network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == four && !network.spec.is_link());
-    // Nodes that were given parts before services had addresses in IPv6 keep them.
+    // Nodes keep blocks that they leased before IPv6 VIPs were introduced.
     let is_ours = move |part: &IpSubnet| four || !network.leases.values().flatten().any(|block| block.overlaps(part));
     of_family.filter_map(|subnet| services_part(&network.spec.ipam.range_of(*subnet))).filter(is_ours)
 }
 
-/// The address of a family that the service has on a network, as long as it may stay; else a free one.
+/// Returns the service's current VIP for this network and address family if it is still valid. Otherwise allocates a
+/// free one.
 fn vip(network: &Network, four: bool, service: &Service, taken: &mut Taken) -> Option<Vip> {
     let ipam = &network.spec.ipam;
     let parts = || services_parts(network, four);
@@ -126,7 +130,7 @@ fn vip(network: &Network, four: bool, service: &Service, taken: &mut Taken) -> O
     Some(Vip { network: network.id, address })
 }
 
-/// The first free address of a subnet's first part; the very first is the network's own.
+/// Returns the first free address in a VIP block. Offset 0 is skipped because it is the network address.
 fn free_address(
     network: NetworkId,
     part: IpSubnet,
@@ -144,7 +148,8 @@ fn free_address(
     found.map(|(_, address)| address)
 }
 
-/// Without a container to answer, a port is left to whoever wants it.
+/// Returns the service's published ports, allocating dynamic ones as needed. A service without containers releases its
+/// ports to other services.
 fn published(state: &State, service: &Service, taken: &mut Taken) -> Vec<PortSpec> {
     let runs = |task: &Task| task.desired <= TaskState::Running && !task.intent.stopped;
     if !service.wants_containers() || service.held && !state.tasks_of(service.id).any(runs) {

@@ -1,4 +1,5 @@
-//! Parts of a network's subnets that nodes give out by themselves, so that containers start without a manager.
+//! Leases address blocks to nodes. A node assigns addresses from its blocks locally, so containers can start without a
+//! manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,17 +10,19 @@ use super::endpoints::fixed_addresses;
 use crate::scope::Scope;
 use crate::state::{Command, State};
 
-/// Prefix of a part of an IPv4 subnet: 16 addresses, so that a default one has room for nine hundred nodes.
+/// Prefix length of a node's IPv4 block: 16 addresses, so a default subnet fits 900 nodes.
 const BLOCK: u8 = 28;
-/// Prefix of a part of a small one, as users choose them: 8 addresses, so that a /24 has room for two dozen nodes.
+/// Prefix length of a block in a small, user-defined subnet: 8 addresses, so a /24 fits 24 nodes.
 const SMALL_BLOCK: u8 = 29;
-/// Prefix of the largest part that a node with many tasks is given at once: 64 addresses. Services have as many at least.
+/// Prefix length of the largest single block for a node with many tasks: 64 addresses. Also the minimum size of the VIP
+/// block.
 const LARGE_BLOCK: u8 = 26;
-/// How many bits longer than a subnet's prefix that of a node's part is, as long as it is between those.
+/// Bits added to a subnet's prefix length to get that of a node's block. The result is clamped between `BLOCK` and
+/// `SMALL_BLOCK`.
 const NODES: u8 = 6;
-/// How many bits longer than a subnet's prefix that of its services' part is: 1,024 addresses of a default subnet.
+/// Bits added to a subnet's prefix length to get that of its VIP block. This gives 1,024 VIPs in a default subnet.
 const SERVICES: u8 = 4;
-/// Addresses kept for standalone containers on each node; fewer where the network is small.
+/// Addresses reserved for standalone containers on each node. Small networks reserve fewer.
 const SPARE: u128 = 8;
 
 /// Leases as many address blocks as each node's tasks need, and releases the leases that workers no longer need.
@@ -34,7 +37,7 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
             needs.entry((network.id, node)).or_default();
         }
     }
-    // A service that belongs to one node may have containers of its own there before, or besides, its tasks.
+    // A service pinned to a node may run one-off containers there, even when it has no tasks.
     for service in scope.services(state).filter(|service| !service.removing) {
         let Some(node) = service.spec.placement.node.filter(|node| state.nodes.contains_key(node)) else { continue };
         for attachment in service.spec.network.attachments() {
@@ -50,7 +53,7 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
     }
     let fixed: BTreeSet<IpAddr> = fixed_addresses(state).collect();
     let mut grown: BTreeMap<NetworkId, BTreeSet<IpSubnet>> = BTreeMap::new();
-    // Where there is no part left for one node there is none for the next.
+    // A subnet that has no block left for one node has none for the remaining nodes either.
     let mut exhausted: BTreeSet<IpSubnet> = BTreeSet::new();
     for ((network, node), tasks) in needs {
         let Some(network) = state.networks.get(&network) else { continue };
@@ -59,7 +62,7 @@ pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
         let before = blocks.len();
         let reserved = fixed.iter().copied().chain(network.spec.ipam.reserved()).collect();
         for &subnet in &network.subnets {
-            // The first address of a node's first part is the node's own.
+            // The node itself uses the first address of its first block.
             let spare = SPARE.min(network.spec.ipam.range_of(subnet).size() / 64);
             while !exhausted.contains(&subnet) {
                 let missing = (tasks + spare + 1).saturating_sub(usable(subnet, &blocks, &reserved));
@@ -112,14 +115,15 @@ fn uses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = NetworkId>
     task.spec.network.attachments().iter().filter_map(|a| state.network_of(a)).map(|network| network.id)
 }
 
-/// Whether a node has addresses of a network, or there is a part left for it.
+/// Returns whether `node` already has a lease in `network`, or a free block remains for it.
 pub fn can_lease(network: &Network, node: NodeId) -> bool {
     network.leases.contains_key(&node) || network.subnets.iter().all(|subnet| has_part(network, *subnet))
 }
 
-/// All parts are whole smallest ones, and apart: what is not leased is a part or more.
+/// Returns whether the subnet has a free block. Blocks are disjoint multiples of the smallest block size, so adding up
+/// their sizes is enough.
 fn has_part(network: &Network, subnet: IpSubnet) -> bool {
-    // What is left may be barred.
+    // Static address reservations may make the remaining blocks unusable.
     if !network.claims.is_empty() {
         let taken = network.leases.values().flatten().copied().collect();
         return free_block(network, subnet, 1, &taken, &BTreeSet::new()).is_some();
@@ -131,8 +135,8 @@ fn has_part(network: &Network, subnet: IpSubnet) -> bool {
     leased.sum::<u128>() + services + least <= range.size()
 }
 
-/// How many addresses of a subnet a node can give out of its parts, its own among them: neither the subnet's ends nor a
-/// reserved one.
+/// Returns how many addresses of `subnet` a node can use from its blocks, including its own address. Excludes reserved
+/// addresses and the subnet's first and last address.
 fn usable(subnet: IpSubnet, blocks: &[IpSubnet], reserved: &BTreeSet<IpAddr>) -> u128 {
     let blocks: Vec<&IpSubnet> = blocks.iter().filter(|block| subnet.contains(block.network())).collect();
     let inside = |address: &IpAddr| blocks.iter().any(|block| block.contains(*address));
@@ -141,8 +145,8 @@ fn usable(subnet: IpSubnet, blocks: &[IpSubnet], reserved: &BTreeSet<IpAddr>) ->
     blocks.iter().map(|block| block.size()).sum::<u128>().saturating_sub(nobodys as u128)
 }
 
-/// The first part that nobody has, of no more addresses than are missing as long as there are smaller parts. If possible one
-/// without a fixed address: its node has to keep that free.
+/// Returns the first free block that holds at most `missing` addresses, or else a block of the smallest size. Prefers
+/// blocks without static addresses, which the node would have to keep free.
 fn free_block(
     network: &Network,
     subnet: IpSubnet,
@@ -163,29 +167,29 @@ fn free_block(
     prefixes.find_map(|prefix| free(prefix).find(is_clean)).or_else(|| free(least).next())
 }
 
-/// Whether a container has claimed the address that a node would take for itself in a part: the first usable one.
+/// Returns whether a container has reserved the block's first usable address, which the leasing node needs for itself.
 fn is_barred(network: &Network, subnet: IpSubnet, block: &IpSubnet) -> bool {
     let is_usable = |at: &IpAddr| *at != subnet.network() && !network.spec.ipam.reserved().any(|other| other == *at);
     let first = (0..block.size()).filter_map(|offset| block.nth(offset)).find(is_usable);
     network.claims.iter().any(|claim| claim.stands() && Some(claim.address) == first)
 }
 
-/// Whether somebody has some of a part. Those that are taken are apart: only the last one that begins before its end can be
-/// in it or around it.
+/// Returns whether `block` overlaps a leased block. Leased blocks are disjoint, so only the last one that starts before
+/// the end of `block` can overlap it.
 fn is_taken(taken: &BTreeSet<IpSubnet>, block: &IpSubnet) -> bool {
     let width = if block.is_ipv4() { 32 } else { 128 };
     let end = block.nth(block.size() - 1).and_then(|last| IpSubnet::new(last, width));
     end.is_some_and(|end| taken.range(..=end).next_back().is_some_and(|other| other.overlaps(block)))
 }
 
-/// The parts of a length beside the services' one.
+/// Returns all blocks of `range` with this prefix length, except those that overlap the VIP block.
 fn node_parts(range: IpSubnet, prefix: u8, services: Option<IpSubnet>) -> impl Iterator<Item = IpSubnet> {
     let parts = (0u128..).map_while(move |index| range.part(prefix, index));
     parts.filter(move |part| !services.is_some_and(|services| services.overlaps(part)))
 }
 
-/// The smallest part of a subnet: at most a quarter of a small one. Of an IPv6 subnet there are parts for a thousand
-/// nodes.
+/// Returns the prefix length of the subnet's smallest block. A block covers at most a quarter of a small subnet. An
+/// IPv6 subnet has blocks for about 1,000 nodes.
 fn block_prefix(subnet: &IpSubnet) -> u8 {
     if !subnet.is_ipv4() {
         return subnet.prefix().saturating_add(10).min(126);
@@ -194,13 +198,16 @@ fn block_prefix(subnet: &IpSubnet) -> u8 {
     prefix.saturating_add(NODES).clamp(BLOCK, SMALL_BLOCK).max(prefix.saturating_add(2)).min(30)
 }
 
-/// What of a network's range is for services; where containers are on one link, nothing is.
+/// Returns the VIP block of a network's range, or `None` if the network's containers share one link and need no VIPs.
 fn services_of(network: &Network, range: &IpSubnet) -> Option<IpSubnet> {
     if network.spec.is_link() { None } else { services_part(range) }
 }
 
-/// What of a range is for the services' addresses. In IPv4 the first part: a sixteenth, but not less than 64 addresses or a
-/// quarter. In IPv6 the last one, as nodes had the first before services had any; a small range is the containers' alone.
+/// Returns the block of an address range that is reserved for VIPs.
+///
+/// For IPv4 this is the first sixteenth of the range, but at least 64 addresses or a quarter of the range, whichever is
+/// smaller. For IPv6 it is the last block, because nodes leased the first one before IPv6 VIPs existed. A small IPv6
+/// range has no VIP block.
 pub fn services_part(subnet: &IpSubnet) -> Option<IpSubnet> {
     let block = block_prefix(subnet);
     if subnet.is_ipv4() {

@@ -1,4 +1,5 @@
-//! Subnets of networks, leases of nodes, addresses and ports of services. Pure: from the state to commands.
+//! Allocates network subnets, per-node address leases, and service VIPs and ports. Pure. Reads the state and returns
+//! commands.
 
 mod endpoints;
 mod leases;
@@ -13,7 +14,7 @@ pub use subnets::{default_pools, exhausted_pools};
 use crate::scope::Scope;
 use crate::state::{Command, State};
 
-/// What of the scope is not allocated yet and can be.
+/// Returns commands for all missing allocations in `scope` that can be satisfied.
 pub fn allocate(state: &State, scope: &Scope) -> Vec<Command> {
     let mut commands = Vec::new();
     subnets::allocate(state, &mut commands);

@@ -1,4 +1,4 @@
-//! A subnet for each network and family that asks for none.
+//! Allocates a subnet for each network and address family that does not specify one.
 
 use std::collections::BTreeSet;
 
@@ -6,23 +6,24 @@ use model::{AddressPool, ClusterId, IpSubnet, Node, NodeRole};
 
 use crate::state::{Command, State};
 
-/// Where subnets of a cluster that is open to others come from unless its user says otherwise: 512 networks, each with
-/// room for nine hundred nodes and a thousand services.
+/// The default address pool of a swarm, as (base address, pool prefix length, subnet prefix length). It fits 512
+/// networks, each with 900 nodes and 1,000 services.
 const POOL: ([u8; 4], u8, u8) = ([10, 128, 0, 0], 9, 18);
-/// Length of the prefix that a cluster's IPv6 subnets are of, and theirs (RFC 4193, RFC 4291).
+/// Prefix lengths of the cluster's IPv6 range and of each subnet in it (RFC 4193, RFC 4291).
 const PREFIXES_V6: (u8, u8) = (48, 64);
 
-/// The pools of a cluster whose user names none.
+/// Returns the address pools to use when the user specifies none.
 pub fn default_pools() -> Vec<AddressPool> {
     let (address, length, prefix) = POOL;
     IpSubnet::new(address.into(), length).map(|base| AddressPool { base, prefix }).into_iter().collect()
 }
 
-/// Takes the first free parts of the cluster's pools; of its own private prefix for IPv6.
+/// Assigns the first free subnet to each network that lacks one. IPv4 subnets come from the cluster's pools, IPv6
+/// subnets from its unique local prefix.
 pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     let Some(cluster) = &state.cluster else { return };
     let mut lacking = state.networks.values().filter(|network| !network.spec.is_complete(&network.subnets)).peekable();
-    // What the first node has is to be known before anything is chosen.
+    // Wait for the first node to report its local subnets before choosing any.
     if lacking.peek().is_none() || state.nodes.is_empty() {
         return;
     }
@@ -45,14 +46,15 @@ pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     }
 }
 
-/// What no chosen subnet may overlap: those of other networks, and what nodes have without their managers.
+/// Returns the subnets that a new one should not overlap: those of other networks, and the local subnets that nodes
+/// report.
 fn taken(state: &State) -> BTreeSet<IpSubnet> {
     let of_networks = state.networks.values().flat_map(|network| &network.subnets);
     of_networks.chain(state.nodes.values().flat_map(|node| node.description.subnets.keys())).copied().collect()
 }
 
-/// The same without the subnets that workers report, so that one worker cannot use up the pools. The scheduler keeps a network's
-/// tasks off a node whose subnets overlap it.
+/// Like `taken`, but ignores the subnets that workers report, so that one worker cannot exhaust the pools. The
+/// scheduler keeps a network's tasks off any node whose subnets overlap the network.
 fn barred(state: &State) -> BTreeSet<IpSubnet> {
     let is_open = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
     let is_trusted = |node: &&Node| !is_open || node.spec.role == NodeRole::Manager;
@@ -60,7 +62,7 @@ fn barred(state: &State) -> BTreeSet<IpSubnet> {
     state.networks.values().flat_map(|network| &network.subnets).chain(of_nodes).copied().collect()
 }
 
-/// The pools for subnets that nobody chooses, if nothing is left in them.
+/// Describes the cluster's address pools for an error message if all of them are exhausted. Returns `None` otherwise.
 pub fn exhausted_pools(state: &State) -> Option<String> {
     let taken = barred(state);
     let pools = &state.cluster.as_ref()?.address_pools;
@@ -81,11 +83,11 @@ fn first_free(base: IpSubnet, prefix: u8, taken: &BTreeSet<IpSubnet>) -> Option<
     parts.into_iter().find(|part| !taken.iter().any(|other| other.overlaps(part)))
 }
 
-/// The cluster's own prefix: `fd` and forty bits of its id, which was drawn at random.
+/// Returns the cluster's IPv6 unique local prefix: `fd` followed by 40 bits derived from the random cluster ID.
 fn ula(cluster: ClusterId) -> Option<IpSubnet> {
     let mut octets = [0; 16];
     octets[0] = 0xfd;
-    // FNV-1a over the id's text: the bits of its characters alone would be few.
+    // Hash the ID with FNV-1a, because its first characters alone would have too little entropy.
     let hash = cluster
         .to_string()
         .bytes()

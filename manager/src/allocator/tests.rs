@@ -1,4 +1,4 @@
-//! Subnets, leases, addresses and ports.
+//! Tests for the allocation of subnets, leases, VIPs and ports.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -56,7 +56,7 @@ fn a_used_up_pool_leaves_a_network_without_a_subnet_and_its_tasks_waiting() {
     let mut world = World::new(1);
     world.settle();
     assert_eq!(net(&world, "bridge").subnets, [subnet("10.128.0.0/20")]);
-    // The second halves of ever smaller first halves: all of the pool but for bridge's subnet.
+    // Use up the whole pool except the `bridge` subnet, by repeatedly taking the upper half of what remains.
     let half = |prefix: u8| IpSubnet::new([10, 128, 0, 0].into(), prefix - 1).unwrap().part(prefix, 1).unwrap();
     let rest = NetworkSpec { subnets: (10..=20).map(half).collect(), ..network("shop_rest", &[]) };
     let both = vec![on("shop_rest"), on(NET)];
@@ -115,7 +115,7 @@ fn a_default_network_has_room_for_500_nodes_and_1000_services() {
 #[test]
 fn a_service_that_begins_waits_for_an_address_of_its_own_and_says_so() {
     let mut world = World::new(1);
-    // Three addresses are for services.
+    // A /29 has three VIPs.
     let three = [service("a"), service("b"), service("c")];
     world.up(in_subnet("10.1.0.0/29", three)).unwrap();
     world.settle();
@@ -132,7 +132,7 @@ fn a_service_that_begins_waits_for_an_address_of_its_own_and_says_so() {
     assert!(world.tasks("d").iter().any(|task| task.node.is_some()));
 }
 
-/// A node says that it has these subnets by itself.
+/// Registers node `id` with these local subnets.
 fn has(world: &mut World, id: u128, subnets: &[(&str, &str)]) {
     let subnets = subnets.iter().map(|(text, holder)| (subnet(text), (*holder).to_owned())).collect();
     let description = model::NodeDescription { hostname: format!("host{id}"), subnets, ..crate::world::description() };
@@ -149,7 +149,8 @@ fn chosen_subnets_are_apart_from_what_nodes_have_themselves() {
     let given: BTreeSet<IpSubnet> =
         ["bridge", NET].into_iter().flat_map(|name| net(&world, name).subnets.clone()).collect();
     assert_eq!(given, ["10.128.32.0/20", "10.128.48.0/20"].map(subnet).into());
-    // What a user chooses is refused by name, unless it is for other nodes.
+    // A user-defined subnet that overlaps is rejected with the node's name, unless the service is pinned to another
+    // node.
     let refused = |world: &mut World, pinned: Option<u128>| {
         let mut web = service("web");
         web.placement.node = pinned.map(node);
@@ -320,7 +321,7 @@ fn both_families_are_allocated_within_what_is_asked_for() {
         assert!(!network.leases.values().flatten().any(|block| block.contains(six[0])), "no node's");
     }
     assert_eq!(allocate(&world.state, &Scope::everything()), []);
-    // Another wish moves the network.
+    // Changing the IPAM options reallocates the network.
     let plain = network(NET, &["10.1.0.0/24"]);
     world.up(Stack { networks: vec![plain], ..stack([service("web")]) }).unwrap();
     world.converge();

@@ -1,4 +1,5 @@
-//! Whom a change concerns, and what of it, so that a manager does not work out anew for every node all that it has to know.
+//! Determines which nodes and objects a state change affects, so that the manager does not recompute every node's full
+//! assignments.
 
 use std::collections::BTreeSet;
 
@@ -11,42 +12,42 @@ use model::{
 use super::{is_apart, lost};
 use crate::state::{State, answers_everywhere};
 
-/// Where more than so many objects have changed, it takes less to look at all that a node knows.
+/// If more objects than this have changed, recomputing a node's full assignments is cheaper than an incremental update.
 const MANY: usize = 200;
 
-/// The nodes whose [`assignments`](super::assignments), or whose view of the cluster, may differ between two states.
+/// The nodes whose [`assignments`](super::assignments) or cluster view may differ between two states.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Audience {
     everyone: bool,
     nodes: BTreeSet<NodeId>,
-    /// What may concern any of them.
+    /// Changes that may apply to any of the affected nodes.
     changes: Changes,
-    /// The tasks that have changed, in the order of their nodes.
+    /// The changed tasks, sorted by node.
     tasks: Vec<(NodeId, TaskId)>,
 }
 
-/// What a node is told of a state that may differ in another one.
+/// The parts of a node's assignments that may differ between two states.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// All of it.
+    /// All assignments must be recomputed.
     pub everything: bool,
-    /// These tasks, which are or were its own.
+    /// Changed tasks that are or were assigned to the node.
     pub tasks: BTreeSet<TaskId>,
-    /// These services, or what they lead to.
+    /// Services whose spec, endpoint or backends changed.
     pub services: BTreeSet<ServiceId>,
-    /// These networks, or who is on them.
+    /// Networks whose spec or members changed.
     pub networks: BTreeSet<NetworkId>,
-    /// The nodes' ends of the mesh, or their standalone containers.
+    /// Whether any node's WireGuard endpoint or standalone containers changed.
     pub nodes: bool,
 }
 
 impl Changes {
-    /// For who has been told nothing yet.
+    /// Marks everything as changed, for a node that has not received any assignments yet.
     pub fn everything() -> Self {
         Self { everything: true, ..Self::default() }
     }
 
-    /// Takes in what concerns the node of one more change.
+    /// Adds the changes in `audience` that apply to `node`.
     pub fn join(&mut self, audience: &Audience, node: NodeId) {
         if self.everything {
             return;
@@ -67,7 +68,7 @@ impl Changes {
         }
     }
 
-    /// Networks with addresses that users have chosen, which all who are on them know.
+    /// Marks networks with static addresses as changed, because every node on such a network receives those addresses.
     fn add_chosen<'a>(&mut self, state: &State, attachments: impl Iterator<Item = &'a AttachmentSpec>) {
         let chosen = attachments.filter(|on| is_chosen(on)).filter_map(|on| state.network_named(&on.network));
         self.networks.extend(chosen.map(|network| network.id));
@@ -75,7 +76,7 @@ impl Changes {
 }
 
 impl Audience {
-    /// Of what differs between two states. Costs what differs, as they share the rest.
+    /// Compares two states. The states share their unchanged data, so the cost is proportional to the difference.
     pub fn between(before: &State, after: &State) -> Self {
         let everyone = before.cluster != after.cluster;
         let changes = Changes { everything: everyone, ..Changes::default() };
@@ -93,7 +94,7 @@ impl Audience {
                 audience.changes.add_chosen(after, both.flat_map(|service| service.spec.network.attachments()));
                 old.into_iter().for_each(|service| audience.add_service(before, service));
                 new.into_iter().for_each(|service| audience.add_service(after, service));
-                // Where nothing leads to it, its tasks know its name and its labels.
+                // Nodes that run the service's tasks need its name and labels, even if no traffic is routed to it.
                 let tasks = new.into_iter().flat_map(|service| after.tasks_of(service.id));
                 audience.nodes.extend(tasks.filter_map(|task| task.node));
             }
@@ -113,7 +114,7 @@ impl Audience {
         for item in before.nodes.diff(&after.nodes) {
             let (old, new): (Option<&Node>, Option<&Node>) = sides(item);
             audience.nodes.extend(old.or(new).map(|node| node.id));
-            // One without a key is not in the cluster yet, or no longer.
+            // A node without a key has not joined yet, or has left.
             let known = |node: &Node| {
                 let address = (node.address.clone(), node.manager.clone(), node.spec.role);
                 (!node.key.is_empty()).then_some((address, node.description.mesh))
@@ -126,7 +127,7 @@ impl Audience {
                 let networks = before.iter().chain(now).filter_map(|attached| after.networks.get(&attached.network));
                 audience.nodes.extend(networks.flat_map(|network| network.leases.keys()));
             }
-            // What was given up with it is lost as long as it is down.
+            // Orphaned tasks' addresses are distributed only while their node is down.
             let is_down = |node: Option<&Node>| node.is_some_and(|node| node.state == NodeState::Down);
             let changed = old.or(new).filter(|_| is_down(old) != is_down(new));
             let tasks = changed.into_iter().flat_map(|node| after.tasks_on(node.id));
@@ -140,12 +141,12 @@ impl Audience {
         audience
     }
 
-    /// Whether it is concerned.
+    /// Returns whether `node` is affected.
     pub fn has(&self, node: NodeId) -> bool {
         self.everyone || self.nodes.contains(&node)
     }
 
-    /// The nodes, if not everyone.
+    /// Returns the affected nodes, or `None` if all nodes are affected.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.everyone).then_some(&self.nodes)
     }
@@ -157,7 +158,7 @@ impl Audience {
         let both = old.into_iter().chain(new);
         self.changes.add_chosen(after, both.flat_map(|task| task.spec.network.attachments()));
         let addressed = |task: &Task| task.spec.network.attachments().iter().any(is_chosen);
-        // Others know of it only where it serves or is lost, and by an address of its own.
+        // A task affects other nodes only as a backend, as an orphan, or through a static address.
         let serves_as_before = old.and_then(Backend::of) == new.and_then(Backend::of);
         let gone = |state: &'a State, task: Option<&'a Task>| task.into_iter().flat_map(move |task| lost(state, task));
         if serves_as_before && gone(before, old).eq(gone(after, new)) && !old.into_iter().chain(new).any(addressed) {
@@ -175,7 +176,8 @@ impl Audience {
         }
     }
 
-    /// Whoever may have a part of the network. Where nobody reaches another node's, its part is that node's alone to know.
+    /// Adds all nodes with a lease in the network. If the network is per-node and its spec and subnets are unchanged,
+    /// adds only those whose lease changed.
     fn add_holders(&mut self, old: Option<&Network>, new: Option<&Network>) {
         let same = |(old, new): &(&Network, &Network)| (&old.spec, &old.subnets) == (&new.spec, &new.subnets);
         let alone = old.zip(new).filter(same).filter(|(_, new)| is_apart(new));
@@ -184,7 +186,8 @@ impl Audience {
         self.nodes.extend(holders.filter(concerns));
     }
 
-    /// A port that every node publishes concerns everyone, others concern the nodes of its tasks.
+    /// Adds the nodes that need this service: the nodes on its networks, plus all nodes for an ingress port, or the
+    /// nodes of its tasks for other ports.
     fn add_service(&mut self, state: &State, service: &Service) {
         self.everyone |= answers_everywhere(service);
         if !self.everyone && !service.endpoint.ports.is_empty() {
@@ -202,7 +205,7 @@ impl Audience {
     }
 }
 
-/// Whether any node may have to know which of its tasks serve.
+/// Returns whether the service has ports or networks, so that nodes may need its backends.
 fn is_led_to(service: &Service) -> bool {
     !service.endpoint.ports.is_empty() || !service.spec.network.attachments().is_empty()
 }
@@ -211,7 +214,7 @@ fn is_chosen(on: &AttachmentSpec) -> bool {
     on.ipv4_address.is_some() || on.ipv6_address.is_some()
 }
 
-/// What others find of a node's standalone containers.
+/// Returns the node's standalone containers as other nodes see them: none while the node is down.
 fn attached(node: Option<&Node>) -> &[Attached] {
     node.filter(|node| node.state != NodeState::Down).map_or(&[], |node| &node.description.attached)
 }

@@ -1,7 +1,7 @@
-//! How far the balancers of all nodes are: a task that is to end is told so when no balancer leads to it any more. Pure.
+//! Delays a task's shutdown until every node's load balancer has stopped routing to it. Pure.
 //!
-//! Whoever takes over from a task serves in the same version of the state that the task no longer serves in, and a node takes a
-//! version whole: a balancer that has let one go has let the other in.
+//! A replacement task starts serving in the same state version in which the old task stops serving, and nodes apply a
+//! version atomically. A load balancer that has dropped the old task has therefore added the new one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,72 +12,68 @@ use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, Task, TaskI
 use super::Audience;
 use crate::state::{State, answers_everywhere};
 
-/// How long a task's end waits for nodes that do not say how far they are. Who is late is not waited for again before it is in line.
+/// How long a task's shutdown waits for nodes to acknowledge. A node that misses this timeout is not waited for again
+/// until it has caught up.
 pub const PATIENCE: Duration = Duration::from_secs(5);
-/// Messages remembered for a node that does not acknowledge them.
+/// Maximum number of unacknowledged messages tracked per node.
 const UNACKNOWLEDGED_MAX: usize = 1024;
 
-/// What agents have acknowledged, in the leader's memory alone: a new leader is told anew.
+/// Tracks the state version that each agent has acknowledged, and the task shutdowns that wait for them. It is kept
+/// only in the leader's memory, so a new leader collects acknowledgements again.
 #[derive(Debug, Clone, Default)]
 pub struct Balancers {
     nodes: BTreeMap<NodeId, Progress>,
     ends: BTreeMap<TaskId, End>,
-    /// Up to this version it is known whom the changes of the state concerned.
+    /// The latest state version for which the affected nodes are known.
     told_of: u64,
-    /// The last version that concerned every node.
+    /// The latest state version that affected every node.
     everyone: u64,
 }
 
-/// How far one node is.
+/// The acknowledgement state of one node.
 #[derive(Debug, Clone, Default)]
 struct Progress {
     session: u64,
-    /// Its packet filter has the endpoints of this version of the state.
+    /// The state version whose endpoints are installed in the node's nftables rules.
     holds: u64,
-    /// The last version that concerned it.
+    /// The latest state version that affected this node.
     concerned: u64,
-    /// Messages that it has not acknowledged, each with the version that it leads to.
+    /// Unacknowledged messages, as (sequence number, state version).
     sent: VecDeque<(u64, u64)>,
     late: bool,
 }
 
-/// A task that is to end.
+/// A task shutdown that waits for load balancers to drain.
 #[derive(Debug, Clone, Copy)]
 struct End {
-    /// From this version on nothing leads to it.
+    /// The first state version in which no traffic is routed to the task.
     version: u64,
-    /// So long nodes are waited for.
+    /// The time at which to stop waiting for acknowledgements.
     until: Duration,
-    /// Its node may know.
+    /// Whether the shutdown has been released to the task's node.
     told: bool,
 }
 
-/// What happens in a node's session.
+/// An event in a node's dispatcher session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// It has begun: nothing is known of the node.
+    /// The session has started, so the node's progress is unknown.
     Begun,
-    /// It was sent a message.
+    /// An assignments message was sent to the node.
     Sent {
-        /// The message's number.
         sequence: u64,
-        /// The version of the state that it leads to.
+        /// The state version that the message brings the node to.
         version: u64,
     },
-    /// Up to this version there is nothing new for it.
-    Unchanged {
-        /// That version.
-        version: u64,
-    },
-    /// The node's network is as this message says.
-    Acknowledged {
-        /// The message's number.
-        sequence: u64,
-    },
+    /// The node's assignments are unchanged up to this state version.
+    Unchanged { version: u64 },
+    /// The node has applied this message to its network configuration.
+    Acknowledged { sequence: u64 },
 }
 
 impl Balancers {
-    /// One move; whether the node is further than before. What a session says that is no longer the node's is passed over.
+    /// Records a session event and returns whether the node's applied version advanced. Events from a superseded
+    /// session are ignored.
     pub fn step(&mut self, node: NodeId, session: u64, event: Event) -> bool {
         let known = self.nodes.entry(node).or_default();
         let before = known.holds;
@@ -85,7 +81,7 @@ impl Balancers {
             Event::Begun => *known = Progress { session, ..Progress::default() },
             _ if known.session != session => {}
             Event::Sent { sequence, version } => {
-                // Acknowledgements are cumulative, so forgetting the oldest message only delays a slow node's progress.
+                // Acknowledgements are cumulative, so dropping the oldest message only delays a slow node's progress.
                 if known.sent.len() >= UNACKNOWLEDGED_MAX {
                     known.sent.pop_front();
                 }
@@ -105,7 +101,7 @@ impl Balancers {
         known.holds > before
     }
 
-    /// The change that led to this version concerns these nodes: all others are as far as they were.
+    /// Records which nodes the change to `version` affects. Other nodes need not acknowledge that version.
     pub fn concern(&mut self, audience: &Audience, version: u64) {
         self.told_of = version;
         match audience.nodes() {
@@ -118,13 +114,14 @@ impl Balancers {
         }
     }
 
-    /// Whether a node has what is new in this version.
+    /// Returns whether `node` has applied every change up to `version` that affects it.
     fn has(&mut self, node: NodeId, version: u64) -> bool {
         let Progress { holds, concerned, .. } = *self.nodes.entry(node).or_default();
         holds >= version || holds > 0 && self.told_of >= version && holds >= concerned.max(self.everyone)
     }
 
-    /// Whether some node may still lead to a task of the service, and is to be waited for.
+    /// Returns whether the shutdown must wait for a node that may still route to the service's task. Marks nodes that
+    /// missed the deadline as late.
     fn is_awaited(&mut self, state: &State, service: &Service, end: End, now: Duration) -> bool {
         let mut awaited = false;
         let is_ready = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Ready);
@@ -139,8 +136,10 @@ impl Balancers {
         awaited
     }
 
-    /// Leaves a node's tasks as they were that are to end while balancers may lead to them. When to look again, should nobody
-    /// acknowledge anything before; `None` if nothing was held back.
+    /// Resets the desired state of stopping tasks to `Running` in a node's assignments while load balancers may still
+    /// route to them.
+    ///
+    /// Returns when to check again if no acknowledgement arrives first, or `None` if no shutdown was delayed.
     pub fn hold_back(&mut self, state: &State, told: &mut Assignments, now: Duration) -> Option<Duration> {
         self.ends.retain(|task, _| state.tasks.contains_key(task));
         let ending = told.tasks.values_mut().filter(|task| task.desired > TaskState::Running && may_be_led_to(task));
@@ -160,13 +159,14 @@ impl Balancers {
     }
 }
 
-/// Whether a balancer may have it.
+/// Returns whether the task may be a backend of a load balancer.
 fn may_be_led_to(task: &Task) -> bool {
     let runs = |container: &model::ContainerStatus| container.phase == ContainerPhase::Running;
     task.status.state == TaskState::Running && task.status.container.as_ref().is_some_and(runs)
 }
 
-/// The nodes that have the service in their balancers: it is published there, or on a network that they serve.
+/// Returns the nodes that load-balance the service: all nodes if it has an ingress port, otherwise the nodes on its
+/// networks.
 fn led_from<'a>(state: &'a State, service: &'a Service) -> Box<dyn Iterator<Item = NodeId> + 'a> {
     if answers_everywhere(service) {
         return Box::new(state.nodes.keys().copied());
@@ -182,7 +182,7 @@ mod tests {
     use crate::state::Command;
     use crate::world::{World, node, port, rolling, stack};
 
-    /// `web` runs on one of three nodes, which all know it; and is then told to end.
+    /// Builds a three-node cluster in which `web` has an ingress port and its only task has just been set to shut down.
     fn ending() -> (World, Balancers) {
         let mut world = World::new(3);
         world.up(stack([model::ServiceSpec { ports: vec![port(Some(80))], ..rolling("web", |_| ()) }])).unwrap();
@@ -197,7 +197,7 @@ mod tests {
         (world, balancers)
     }
 
-    /// Whether the task's node is told at this second, and when to look again.
+    /// Returns whether the shutdown is released to the task's node at second `now`, and when to check again.
     fn told(world: &World, balancers: &mut Balancers, now: u64) -> (bool, Option<u64>) {
         let task = world.task("web");
         let mut told = assignments(&world.state, task.node.unwrap());
@@ -266,7 +266,7 @@ mod tests {
         down.take([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
         assert!(told(&down, &mut balancers.clone(), 0).0);
         assert!(told(&world, &mut balancers, 5).0);
-        // The next one does not wait for it; once it is in line, it is waited for again.
+        // The next shutdown does not wait for the late node. Once the node catches up, shutdowns wait for it again.
         world.finish();
         let next = world.live("web")[0].clone();
         world.take([Command::SetDesired { task: next.id, desired: TaskState::Shutdown, seen: next.meta.version }]);

@@ -1,4 +1,4 @@
-//! What a node is told, and what it is not.
+//! Tests for what a node's assignments include and exclude.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::world::{
     service, stack,
 };
 
-/// `a` on node 1 and `b` on node 2, each with its own network, secret and config.
+/// Builds a cluster with service `a` on node 1 and `b` on node 2. Each has a separate network, secret and config.
 fn apart() -> World {
     let spec = |key: &str, id| {
         let mut spec = service(key);
@@ -100,7 +100,7 @@ fn published_services_are_known_everywhere() {
 fn ports_of_single_nodes_are_known_where_they_are_needed() {
     let mut world = apart();
     let host = model::PortSpec { mode: model::PublishMode::Host, ..port(Some(80)) };
-    // Its network is the node's own: nobody else is on it.
+    // Use a node-local network, so that no other node is attached to it.
     let own = NetworkMode::Networks(vec![AttachmentSpec { local: true, ..on("lan") }]);
     world.up(stack([ServiceSpec { ports: vec![host], network: own, ..service("web") }])).unwrap();
     world.converge();
@@ -211,7 +211,7 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     assert_eq!(foreign, &BTreeMap::from([(node(2), expected)]));
     assert_eq!(told(&world, 2).networks[&lan.id].foreign, BTreeMap::from([(node(1), lan.leases[&node(1)].clone())]));
     assert!(!told(&world, 3).networks.contains_key(&lan.id), "nothing of it runs there");
-    // A lone node has nobody to speak to.
+    // Before `swarm init` a node has no peers.
     assert_eq!((told(&world, 1).data_path_port, told(&world, 1).peers.len()), (None, 0));
     let mut state = world.state.clone();
     let cluster = state.cluster_mut();
@@ -237,12 +237,12 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
         let node = state.nodes.get_mut(&node(byte.into())).unwrap();
         (node.key, node.description.mesh) = (vec![byte], Some(end));
     }
-    // The third has left.
+    // Node 3 has left the cluster.
     state.nodes.get_mut(&node(3)).unwrap().key.clear();
     let first = assignments(&state, node(1));
     assert_eq!(first.data_path_port, Some(2378));
     assert_eq!(first.peers, BTreeMap::from([(node(2), state.nodes[&node(2)].description.mesh.unwrap())]));
-    // Standalone containers are found on the networks that a node has, as long as theirs is heard of.
+    // A node receives the standalone containers on its networks, as long as their node is up.
     state.networks.get_mut(&lan.id).unwrap().spec.attachable = true;
     let [own, other] = [2, 1].map(|id| lan.leases[&node(id)][0].nth(5).unwrap());
     let attached = |network, at| Attached { network, names: vec!["db".into()], addresses: vec![at] };

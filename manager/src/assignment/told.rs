@@ -1,4 +1,4 @@
-//! What one node was told, kept up with the state at the cost of what changes. Pure.
+//! Tracks the assignments last sent to a node and updates them incrementally. Pure.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,22 +11,24 @@ use crate::state::State;
 
 type Tasks = BTreeMap<TaskId, Arc<Task>>;
 
-/// What one node was told last.
+/// The assignments last sent to one node.
 #[derive(Debug, Clone, Default)]
 pub struct Told {
     all: Assignments,
-    /// Tasks that were left as they had been: they stay due, though they change no more.
+    /// Tasks whose update was withheld. They must be checked again even if they do not change.
     held: BTreeSet<TaskId>,
 }
 
 impl Told {
-    /// All of it.
+    /// Returns the node's complete assignments as last sent.
     pub fn all(&self) -> &Assignments {
         &self.all
     }
 
-    /// What leads the node from what it was told last to its [`assignments`] of this state, if no more than `due` has changed
-    /// since. `hold` may leave tasks as they were, and is shown those again the next time.
+    /// Updates the tracker to the node's [`assignments`] in `state` and returns the diff to send.
+    ///
+    /// `due` must cover all changes since the previous call. `hold` may withhold task updates, and receives those tasks
+    /// again on the next call.
     pub fn renew(
         &mut self,
         state: &State,
@@ -48,18 +50,18 @@ impl Told {
         diff
     }
 
-    /// What may have changed, as it was told and as it is now.
+    /// Returns the parts of the assignments that may have changed: as last sent, and as they are now.
     fn sides(&self, state: &State, node: NodeId, due: &Changes) -> (Assignments, Assignments) {
         let told = &self.all;
         let (mut were, mut are, mut services) = (Tasks::new(), Tasks::new(), self.services(state, node, due));
         for id in due.tasks.union(&self.held) {
             let (was, is) = (told.tasks.get(id), state.tasks.get(id).filter(|task| is_at(task, node)));
-            // It may be its service's first one here, or the last.
+            // An added or removed task may be its service's first or last on this node.
             services.extend(was.xor(is).map(|task| task.service));
             were.extend(was.map(|task| (*id, task.clone())));
             are.extend(is.map(|task| (*id, task.clone())));
         }
-        // The node's other tasks are looked at only where these do not tell.
+        // Scan the node's other tasks only if the changed tasks do not determine the result.
         let all = || told.tasks.iter().filter(|(id, _)| !were.contains_key(id)).chain(&are);
         let own = LazyCell::new(|| all().map(|(_, task)| task.service).collect::<BTreeSet<_>>());
         let is_own = |service: &ServiceId| are.values().any(|task| task.service == *service) || own.contains(service);
@@ -83,7 +85,8 @@ impl Told {
         (before, next)
     }
 
-    /// The services to look at: where the node has come to a network, or has left it, all that are there.
+    /// Returns the services to recompute: the changed ones, plus all services on networks that the node has joined or
+    /// left.
     fn services(&self, state: &State, node: NodeId, due: &Changes) -> BTreeSet<ServiceId> {
         let mut services = due.services.clone();
         for id in &due.networks {

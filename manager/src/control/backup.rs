@@ -1,4 +1,4 @@
-//! Backups, made while everything goes on.
+//! Streams a backup while the cluster keeps running.
 
 use api::control::{BackupChunk, BackupRequest};
 use model::KeptKey;
@@ -11,13 +11,14 @@ use crate::backup;
 use crate::state::Refusal;
 use crate::store::now;
 
-/// A backup on its way to a client.
+/// The stream of backup chunks sent to a client.
 pub type BackupStream = ReceiverStream<Result<BackupChunk, Status>>;
 
 pub async fn backup(api: &ControlApi, request: BackupRequest) -> Result<BackupStream, Status> {
     let key: [u8; model::KEPT_KEY_LEN] =
         request.key.try_into().map_err(|_| Status::invalid_argument("the key of a backup has 32 bytes"))?;
-    // A change of nothing, through the log: one that has lost the lead without knowing would give an old state.
+    // Commit an empty entry first. Otherwise a manager that has unknowingly lost leadership would back up a stale
+    // state.
     let applied = api.store.propose(Vec::new()).await.map_err(|error| to_status(&error))?;
     let state = applied.after;
     if state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {

@@ -1,4 +1,4 @@
-//! Secrets and configs by themselves: given, listed, removed.
+//! Creates, lists and removes individual secrets and configs.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub async fn remove_config(api: &ControlApi, request: RemoveConfigRequest) -> Re
     api.change(Command::WithdrawConfig { config: parse(&config)?, seen }).await.map(|_| ())
 }
 
-/// What a secret holds stays here.
+/// Lists the secrets without their data, which is never returned to clients.
 pub fn secrets(state: &State) -> ListSecretsReply {
     let without_data = |secret: &Arc<Secret>| {
         let spec = SecretSpec { data: SecretData::default(), ..secret.spec.clone() };

@@ -1,4 +1,4 @@
-//! The journal as a stream: what was, and what comes to it.
+//! Streams the audit log: past events, then optionally new ones.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,10 +11,11 @@ use tonic::Status;
 
 use crate::store::{Store, now};
 
-/// What a reader reads.
+/// The stream of audit events sent to a client.
 pub type Notes = Pin<Box<dyn Stream<Item = Result<Note, Status>> + Send>>;
 
-/// The notes that are asked for. Who reads on after an interruption gives the version of the last one: none is missed or told twice.
+/// Streams the requested audit events. To resume after an interruption without gaps or duplicates, a client passes the
+/// version of the last event it received.
 pub fn read(store: Arc<Store>, request: ReadJournalRequest) -> Notes {
     let ReadJournalRequest { since, after, follow } = request;
     let since = since.unwrap_or_else(|| now().0);

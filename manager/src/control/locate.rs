@@ -1,4 +1,4 @@
-//! Where the container of a task is.
+//! Finds the node that runs a task's container.
 
 use api::control::LocateReply;
 use model::{Task, TaskState};
@@ -6,12 +6,13 @@ use tonic::Status;
 
 use crate::state::State;
 
-/// Longest part of a name that an error repeats.
+/// Maximum number of characters of a name to include in an error message.
 const SHOWN: usize = 300;
-/// Shortest beginning of an id that is looked for.
+/// Minimum length of an ID prefix to match.
 const BEGIN: usize = 3;
 
-/// The container that a name means, in this order: an id, a name of a task or its container, the beginning of an id.
+/// Resolves `name` to a container and its node. Tries a full ID first, then a task or container name, then an ID
+/// prefix.
 pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
     let bare = name.strip_prefix('/').unwrap_or(name);
     let tasks = state.tasks.in_order();
@@ -33,13 +34,14 @@ pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
     })
 }
 
-/// Of several tasks of one name: what runs, before what is to run, before the newest of those that have ended.
+/// Ranks tasks with the same name: running tasks first, then those that have yet to run, then the newest terminated
+/// one.
 fn rank(task: &Task) -> (bool, bool, model::Timestamp) {
     let state = task.status.state;
     (state == TaskState::Running, !state.is_terminal(), task.meta.created_at)
 }
 
-/// `shop-web-1`, `shop_web.1`, `shop_web.1.TASK`.
+/// Returns whether `name` refers to `task`. Accepts the forms `shop-web-1`, `shop_web.1` and `shop_web.1.<TASK_ID>`.
 fn is_named(state: &State, task: &Task, name: &str) -> bool {
     if task.name == name {
         return true;

@@ -1,4 +1,5 @@
-//! The control API: what clients ask of the managers. Checks what comes in, proposes it, answers in the wire's words.
+//! The control API, which clients call on the managers. It validates requests, proposes them to Raft and converts the
+//! results to protobuf.
 
 mod backup;
 mod contents;
@@ -54,25 +55,26 @@ pub use nodes::{check, token};
 pub use status::to_status;
 use watch::Scope;
 
-/// The service of this API.
+/// The gRPC service that implements the control API.
 #[derive(Clone)]
 pub struct ControlApi {
     store: Arc<Store>,
     nodes: Arc<NodeWatch>,
     asked: Asked,
-    /// Settings of the cluster are changed one after the other: each change is made of what the one before has left.
+    /// Serializes updates of the cluster settings, because each one reads the result of the previous one.
     settings: Arc<Mutex<()>>,
     signers: Signers,
     imports: Arc<PendingImports>,
 }
 
 impl ControlApi {
-    /// Serves this store; `nodes` says what the leader waits for, and `signers` ask an external CA.
+    /// Creates the service. `nodes` explains why tasks on down nodes are waiting, and `signers` is the client for an
+    /// external CA.
     pub fn new(store: Arc<Store>, nodes: Arc<NodeWatch>, signers: Signers, imports: Arc<PendingImports>) -> Self {
         Self { store, nodes, asked: Asked::default(), settings: Arc::default(), signers, imports }
     }
 
-    /// The same for who asks this.
+    /// Returns a copy of the service that carries the actor and request ID of `request`.
     fn of<T>(&self, request: &Request<T>) -> Self {
         let by = request.extensions().get::<By>().map(|By(by)| by.clone()).unwrap_or_default();
         let request = request.extensions().get::<Number>().map_or(0, |Number(number)| *number);
@@ -83,7 +85,7 @@ impl ControlApi {
         self.store.propose_for(&self.asked, vec![command]).await.map_err(|error| to_status(&error))
     }
 
-    /// Whether the request was carried out before, and only the answer was lost.
+    /// Returns whether this request is a retry of one that was already applied, but whose response was lost.
     fn is_done(&self) -> bool {
         self.store.snapshot().requests.has(self.asked.request)
     }

@@ -1,4 +1,4 @@
-//! Networks by themselves: made, removed.
+//! Creates and removes individual networks.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use crate::allocator::exhausted_pools;
 use crate::state::{Command, State};
 use crate::store::id_source;
 
-/// How long a request waits for what follows from others: containers end within 10 s unless they were given more.
+/// How long a request waits for the cluster to converge. Containers stop within 10 s unless they have a longer grace
+/// period.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long nodes may take to tell that a container has ended.
+/// How long nodes may take to report that a container has stopped.
 const NEWS: Duration = Duration::from_secs(1);
 
 pub async fn create(api: &ControlApi, request: CreateNetworkRequest) -> Result<CreateNetworkReply, Status> {
@@ -47,23 +48,23 @@ pub async fn remove(api: &ControlApi, request: RemoveNetworkRequest) -> Result<(
     api.change(Command::WithdrawNetwork { network }).await.map(|_| ())
 }
 
-/// Whether there are services on it, and all of them are being removed.
+/// Returns whether the network has services and all of them are being removed.
 fn is_being_left(state: &State, id: NetworkId) -> bool {
     let name = state.networks.get(&id).map_or("", |network| &network.spec.name);
     let mut services = state.services_on(name).peekable();
     services.peek().is_some() && services.all(|service| service.removing)
 }
 
-/// Whether nodes have told of standalone containers on it.
+/// Returns whether any node reports a standalone container on the network.
 fn has_containers(state: &State, id: NetworkId) -> bool {
     let mut attached = state.nodes.values().flat_map(|node| &node.description.attached);
     attached.any(|attached| attached.network == id)
 }
 
-/// Waits until this holds of the state, at most so long.
+/// Waits until the state satisfies the condition or the timeout expires.
 async fn wait_until(api: &ControlApi, patience: Duration, holds: impl Fn(&State) -> bool) {
     let mut changes = api.store.watch();
     let reached = async { while !holds(&api.store.snapshot()) && changes.changed().await.is_ok() {} };
-    // What does not hold by then the request meets as it is.
+    // On timeout, the request proceeds with the state as it is.
     let _ = tokio::time::timeout(patience, reached).await;
 }

@@ -1,4 +1,4 @@
-//! The cluster and its nodes.
+//! Handlers for cluster settings and nodes.
 
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,14 @@ use crate::leader;
 use crate::state::{Command, State};
 use crate::store::Store;
 
-/// Shortest deadline of a node: what is shorter is missed by busy machines.
+/// Minimum heartbeat timeout. Busy machines would miss a shorter one.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
-/// All managers that live answer a new leader within this time.
+/// The time within which all live managers respond to a new leader.
 const HEARD: Duration = Duration::from_secs(1);
-/// How often one looks whether they have.
+/// How often to check whether the managers have responded to a new leader.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// The cluster and its nodes, without what is secret.
+/// Returns the cluster and its nodes, with all secrets removed.
 pub fn cluster(api: &ControlApi) -> GetClusterReply {
     let state = api.store.snapshot();
     let hidden = || SecretData::new(Vec::new());
@@ -54,7 +54,7 @@ pub fn cluster(api: &ControlApi) -> GetClusterReply {
     }
 }
 
-/// Why tasks of nodes that are down do not move yet: the longest wait, in words.
+/// Describes why tasks on down nodes have not been rescheduled yet, using the longest remaining wait.
 fn waiting(api: &ControlApi, state: &State) -> String {
     let waiting = api.nodes.waiting(state);
     let longest = waiting.into_values().max_by_key(|wait| wait.left);
@@ -77,20 +77,20 @@ pub async fn join_token(api: &ControlApi, request: JoinTokenRequest) -> Result<J
     Ok(JoinTokenReply { token: token(&identity, role).map_err(|error| to_status(&error))?.to_string() })
 }
 
-/// The join token of a role.
+/// Returns the join token for `role`.
 ///
 /// # Errors
-/// [`Error::Authority`] for a CA that is none.
+/// Returns [`Error::Authority`] if the CA certificate is invalid.
 pub fn token(identity: &ClusterIdentity, role: NodeRole) -> Result<JoinToken, Error> {
     let digest = api::identity::digest_of_pem(&identity.ca);
     let digest = digest.map_err(|error| Error::Authority { reason: error.to_string() })?;
     Ok(JoinToken { digest, secret: identity.secret(role).clone() })
 }
 
-/// Refuses what cannot be wanted of a cluster.
+/// Validates cluster settings.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if the heartbeat or the certificate expiry is below its minimum.
 pub fn check(spec: &ClusterSpec) -> Result<(), Status> {
     if spec.heartbeat < HEARTBEAT_MIN {
         return Err(Status::invalid_argument("the dispatcher's heartbeat cannot be shorter than 500 ms"));
@@ -107,7 +107,8 @@ pub async fn update_cluster(api: &ControlApi, request: UpdateClusterRequest) -> 
     let spec = request.changed(before.unwrap_or_default())?;
     check(&spec)?;
     let api = api.clone();
-    // To its end even if the client goes away: the next one would not see it.
+    // Hold the lock until the proposal finishes, even if the client disconnects. Otherwise the next update could miss
+    // this one.
     let change = tokio::spawn(async move {
         let _turn = turn;
         api.change(Command::UpdateCluster { spec }).await
@@ -128,7 +129,8 @@ pub async fn set_firewall_rule(
     Ok(SetFirewallRuleReply { changed: is_done || rules(&before) != rules(&applied.after) })
 }
 
-/// Begins a rotation of the CA, or lets the present one go on. One to another CA takes its place.
+/// Starts a CA rotation. Does nothing if a rotation to the same CA is in progress, and replaces a rotation to a
+/// different CA.
 pub async fn rotate_authority(
     api: &ControlApi,
     request: RotateAuthorityRequest,
@@ -168,7 +170,8 @@ pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result
     Ok(UpdateNodeReply {})
 }
 
-/// A leader that is new has yet to hear from all managers: those that do not answer are waited for.
+/// Checks that demoting `node` leaves a quorum. Retries briefly, because a new leader may not have reached all managers
+/// yet.
 pub async fn check_demotion(store: &Store, node: NodeId) -> Result<(), Error> {
     let begin = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! What a change would lead to, in the wire's words.
+//! Runs a dry run of a change and converts the result to protobuf.
 
 use api::control::{
     Difference as WireDifference, PlanAction, PlanKind, PlanReply, PlanRequest, PlanStep, ServicePlan, TaskPlan,
@@ -12,7 +12,7 @@ use crate::foresee::{Action, Foreseen, Kind, Outlook, Step, Turn, foresee};
 use crate::state::{Command, State};
 use crate::store::{id_source, now};
 
-/// Answers on the state as it is now, and changes nothing.
+/// Computes the effects of a change on the current state without applying it.
 pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanReply, Status> {
     let PlanRequest { change, save } = request;
     let state = api.store.snapshot();
@@ -43,7 +43,7 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanReply, Status>
     Ok(reply)
 }
 
-/// What a command would lead to in this state.
+/// Returns the effects that `command` would have on `state`.
 pub fn told(state: &State, stack: &str, command: Command) -> Result<PlanReply, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let foreseen = foresee(state, stack, command, now(), &mut ids);
@@ -56,7 +56,7 @@ pub fn told(state: &State, stack: &str, command: Command) -> Result<PlanReply, S
     })
 }
 
-/// The stack of the first of the tasks: those of one request are of one.
+/// Returns the stack of the command's first task. All tasks in one request belong to the same stack.
 fn stack_of(state: &State, command: &Command) -> Option<String> {
     let Command::SetIntent { tasks, .. } = command else { return None };
     let task = state.tasks.get(tasks.first()?)?;
@@ -85,7 +85,7 @@ fn service(outlook: Outlook) -> ServicePlan {
     ServicePlan { name, action: action(done), differences, image, tasks, kept }
 }
 
-/// In the wire's words.
+/// Converts a field difference to protobuf.
 pub fn difference(Difference { key, values }: Difference) -> WireDifference {
     let (before, after) = values.unzip();
     WireDifference { key: key.to_owned(), before, after }

@@ -1,4 +1,4 @@
-//! Tasks that move to nodes that have less to do: planned, or begun.
+//! Plans or starts moving tasks to less loaded nodes.
 
 use std::collections::BTreeSet;
 

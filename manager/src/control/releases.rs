@@ -1,4 +1,4 @@
-//! Releases of stacks: listed, and gone back to.
+//! Lists a stack's releases and rolls back to one of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{ControlApi, to_status};
 use crate::state::{Command, State};
 use crate::store::id_source;
 
-/// Each with what it changed.
+/// Lists the stack's releases, each with its changes from the previous release.
 pub fn list(state: &State, stack: &str) -> ListReleasesReply {
     let releases = || state.releases.get(stack).into_iter().flatten();
     let before = std::iter::once(None).chain(releases().map(Some));
@@ -56,8 +56,10 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
     changes
 }
 
-/// The release to go back to where none is named: the newest before the present one that had converged. Two who ask for that at once mean
-/// the same, and who comes later is not led forth again. 0: there is none before, as the state will say.
+/// Returns the default rollback target: the newest earlier release that converged.
+///
+/// Fails if the current release is itself a rollback, so that the second of two concurrent rollbacks does not undo the
+/// first. Returns 0 if there is no earlier release, which the state machine then rejects.
 fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     let releases: Vec<&Release> = state.releases.get(stack).into_iter().flatten().map(Arc::as_ref).collect();
     let [.., _, present] = releases.as_slice() else { return Ok(0) };
@@ -71,13 +73,15 @@ fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     good.map(|pair| pair[0].number).ok_or_else(|| Status::failed_precondition(words()))
 }
 
-/// Whether somebody went back from it, or the next one has found an update of one of its services under way, paused or taken back.
+/// Returns whether `release` failed: it was rolled back, or one of its service updates was in progress, paused or
+/// rolled back when `next` was deployed.
 fn has_failed(state: &State, release: &Release, next: &Release) -> bool {
-    // By versions, as clocks may have been set back meanwhile.
+    // Compare state versions rather than times, because clocks may have been set back.
     let made = |release: &Release| state.journal.notes().find(|note| note.at == release.at).map(|note| note.version);
     let (begin, end) = (made(release).unwrap_or_default(), made(next).unwrap_or_default());
     let notes: Vec<&Note> = state.journal.notes().filter(|note| note.version < end).collect();
-    // Managers' own notes may reach less far back than those of users. What came of an update before them nobody knows.
+    // The audit log may retain less history for managers' events than for users'. The outcome of an update before that
+    // point is unknown.
     let known_since = notes.iter().find(|note| note.by.is_empty()).map(|oldest| oldest.version);
     let failed = |spec: &ServiceSpec| {
         let update = |note: &&Note| {
@@ -87,7 +91,8 @@ fn has_failed(state: &State, release: &Release, next: &Release) -> bool {
         };
         match notes.iter().rev().find_map(update) {
             None | Some((_, UpdateState::Completed)) => false,
-            // As it was meant to be, or in the time of an earlier release.
+            // A completed rollback is not a failure if the release itself was a rollback, or if it happened during an
+            // earlier release.
             Some((version, UpdateState::RollbackCompleted)) => release.again == 0 && version >= begin,
             Some((version, _)) => known_since.is_some_and(|since| since <= version),
         }
@@ -95,17 +100,17 @@ fn has_failed(state: &State, release: &Release, next: &Release) -> bool {
     next.again > 0 || release.services.iter().any(failed)
 }
 
-/// Goes back.
+/// Rolls a stack back to the given release, or to the last good one if `release` is 0.
 pub async fn rollback(api: &ControlApi, request: RollbackStackRequest) -> Result<RollbackStackReply, Status> {
     let RollbackStackRequest { stack, mut release } = request;
-    // What was done already, and is asked again, is not chosen anew.
+    // Do not pick a target again when retrying a request that was already applied.
     if release == 0 && !api.is_done() {
         release = last_good(&api.store.snapshot(), &stack)?;
     }
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.change(Command::RollbackStack { stack: stack.clone(), release, ids }).await?;
     let last = |state: &State| state.releases.get(&stack).and_then(|releases| releases.back().cloned());
-    // Without a new release the stack is what it was.
+    // If no new release was recorded, the stack is unchanged.
     let release = last(&applied.after).map_or(release, |last| if last.again > 0 { last.again } else { last.number });
     Ok(RollbackStackReply { release, version: applied.after.version, turned_back: applied.after.is_at(2) })
 }
@@ -118,7 +123,7 @@ mod tests {
     use crate::state::IdSource;
     use crate::world::{STACK, World, replicas, rolling, stack};
 
-    /// In nanoseconds.
+    /// One day in nanoseconds.
     const DAY: i64 = 86_400_000_000_000;
 
     fn begin(world: &mut World, image: &str) {

@@ -1,5 +1,5 @@
-//! Saved plans: what a user is given to have it done later, or elsewhere. A plan holds all that was declared, secrets too, so it is
-//! sealed with a key that only the managers have.
+//! Saved plans, which a user can apply later or from another machine. A plan contains the whole stack definition
+//! including secrets, so it is encrypted with a key that only the managers have.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,18 @@ use crate::raft::seal::{Place, Sealer};
 use crate::state::{ApplyStack, Command, Refusal, State};
 use crate::store::Store;
 
-/// The format that this version writes.
+/// The saved plan format that this release writes.
 const FORMAT: u32 = 1;
-/// How often a plan is looked at again while the state changes under it.
+/// How many times to recheck and retry a plan when the state changes concurrently.
 const TRIES: u32 = 5;
 
-/// What all managers of a cluster have, and nobody else: the CA's key or, where that is elsewhere, what lets managers in.
+/// Returns a secret that only the cluster's managers share: the CA key or, with an external CA, the manager join
+/// secret.
 fn secret(identity: &ClusterIdentity) -> &[u8] {
     if identity.signer.is_empty() { identity.ca_key.reveal() } else { identity.manager_secret.reveal() }
 }
 
-/// One that is alone has the key of its log.
+/// Returns the cipher for saved plans. Before `swarm init`, its key is derived from the Raft log key.
 fn sealer(store: &Store) -> Result<Sealer, Status> {
     let state = store.snapshot();
     let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref());
@@ -35,7 +36,7 @@ fn sealer(store: &Store) -> Result<Sealer, Status> {
     Sealer::new(key, store.cluster()).map_err(|flaw| Status::internal(flaw.to_string()))
 }
 
-/// What the user is given.
+/// Encodes and encrypts a plan for the user to save.
 pub fn seal(store: &Store, request: ApplyStackRequest, reply: &PlanReply) -> Result<Vec<u8>, Status> {
     let saved = SavedPlan {
         format: FORMAT,
@@ -63,12 +64,12 @@ fn open(store: &Store, sealed: &[u8]) -> Result<SavedPlan, Status> {
     }
 }
 
-/// What changes beside containers.
+/// Returns the steps that affect objects other than containers.
 fn objects(steps: &[PlanStep]) -> Vec<PlanStep> {
     steps.iter().filter(|step| step.kind() != PlanKind::Container).cloned().collect()
 }
 
-/// Does what the plan says.
+/// Applies a saved plan, provided that it would still have the same effects.
 pub async fn apply(api: &ControlApi, sealed: &[u8]) -> Result<ApplyPlanReply, Status> {
     let saved = open(&api.store, sealed)?;
     let request = saved.request.clone().ok_or_else(|| Status::invalid_argument("the plan has no stack"))?;
@@ -103,7 +104,7 @@ pub async fn apply(api: &ControlApi, sealed: &[u8]) -> Result<ApplyPlanReply, St
     }
 }
 
-/// In what the plan would lead to something else now.
+/// Describes how the plan's effects now differ from the saved ones.
 fn moved(state: &State, saved: &SavedPlan, now: &PlanReply) -> Vec<String> {
     let mut moved = Vec::new();
     let names = |services: &[ServicePlan]| services.iter().map(|service| service.name.clone()).collect::<BTreeSet<_>>();

@@ -1,4 +1,4 @@
-//! Services by themselves: created, changed, removed.
+//! Creates, updates and removes individual services.
 
 use api::control::{
     CreateServiceReply, CreateServiceRequest, RemoveServiceReply, RemoveServiceRequest, UpdateServiceReply,
@@ -14,7 +14,8 @@ use crate::store::id_source;
 fn spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no spec"))?;
     let mut spec = ServiceSpec::try_from(spec)?;
-    // Managers of the release before do not know it, and would refuse the rest. Commands warn of it.
+    // Managers of the previous release do not support `unset_env` and would reject the whole spec. The CLI warns about
+    // this.
     if !state.is_at(2) {
         spec.container.unset_env.clear();
     }

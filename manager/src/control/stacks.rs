@@ -1,4 +1,4 @@
-//! Stacks: applied and removed.
+//! Applies and removes stacks.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,12 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
     }
 }
 
-/// Docker Compose's hash of what a file says of a service.
+/// The label that holds Docker Compose's hash of a service's definition.
 const HASH: &str = "com.docker.compose.config-hash";
-/// Its labels of where the file lies.
+/// The Docker Compose labels that record where the Compose files are.
 const PLACE: [&str; 2] = ["com.docker.compose.project.working_dir", "com.docker.compose.project.config_files"];
 
-/// The request in the words of the state.
+/// Converts the request to a state machine command.
 pub fn declared(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
     let stack = request.stack.ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
     let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
@@ -53,7 +53,8 @@ pub fn declared(state: &State, request: ApplyStackRequest) -> Result<ApplyStack,
     })
 }
 
-/// The same file in another place, as each checkout of a pipeline is, changes nothing.
+/// Keeps the previous path labels if the service definition is unchanged. Deploying the same file from another
+/// directory, such as a new CI checkout, then changes nothing.
 fn keep_place(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, String>) {
     if labels.get(HASH).is_none_or(|hash| before.get(HASH) != Some(hash)) {
         return;
@@ -65,8 +66,8 @@ fn keep_place(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, S
     }
 }
 
-/// Whether the same file was declared to managers who did not know yet that a variable of the image can be unset: no reason for other
-/// containers.
+/// Returns whether the same definition was last deployed before managers supported `unset_env`. That difference alone
+/// must not recreate containers.
 fn is_older(before: &ContainerSpec, now: &ContainerSpec) -> bool {
     let is_same = before.labels.get(HASH).is_some_and(|hash| now.labels.get(HASH) == Some(hash));
     is_same && before.env == now.env && before.unset_env.is_empty()

@@ -1,4 +1,4 @@
-//! Errors as gRPC statuses; the message is for the person who asked.
+//! Converts errors to gRPC statuses. The messages are shown to the user.
 
 use tonic::{Code, Status};
 
@@ -18,7 +18,7 @@ impl From<Rejection> for Status {
     }
 }
 
-/// The status that says what `error` says.
+/// Converts `error` to a gRPC status with the same message.
 pub fn to_status(error: &Error) -> Status {
     Status::new(code(error), error.to_string())
 }
@@ -27,7 +27,7 @@ fn code(error: &Error) -> Code {
     match error {
         Error::Refused(refusal) => refusal_code(refusal),
         Error::TooLarge { .. } | Error::PublicKey | Error::Backup(_) => Code::InvalidArgument,
-        // The next leader knows whether a request was carried out: it is asked again there.
+        // These errors are retried on the next leader, which can detect whether the request was already applied.
         Error::NotLeader
         | Error::Uncertain
         | Error::Behind { .. }

@@ -1,4 +1,4 @@
-//! The key that managers are locked with.
+//! Gets and changes the unlock key for manager autolock.
 
 use api::control::{UnlockKeyChange, UnlockKeyReply, UnlockKeyRequest};
 use model::{KeptKey, SecretData};
@@ -28,7 +28,7 @@ pub async fn unlock_key(api: &ControlApi, request: UnlockKeyRequest) -> Result<U
     };
     let bytes = key.as_ref().map(|key| key.reveal().to_vec()).unwrap_or_default();
     let applied = api.change(Command::SetUnlockKey { key: SecretData::new(bytes) }).await?;
-    // If this was done before, it was with another key.
+    // Read the key from the state. If this request is a retry, the first attempt stored a different key.
     let identity = applied.after.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref());
     Ok(reply(identity.and_then(|identity| identity.unlock_key()).as_ref()))
 }

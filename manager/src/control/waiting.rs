@@ -1,4 +1,4 @@
-//! Why tasks do not run yet, in words. Pure.
+//! Explains why tasks are not running yet. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use crate::orchestrator::dependencies::{Verdict, gate};
 use crate::scheduler::schedule;
 use crate::state::State;
 
-/// Tasks that do not run yet.
+/// The reasons why tasks are not running yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
-    /// What each waits for, by task id.
+    /// The reason for each pending task, by task ID.
     pub reasons: BTreeMap<String, String>,
-    /// Those whose wait will not end by itself.
+    /// IDs of the tasks that will stay pending until a user intervenes.
     pub hopeless: Vec<String>,
 }
 
-/// Explains the tasks of these services.
+/// Explains why the pending tasks of `services` have not started.
 pub fn explain(state: &State, services: &[&Service]) -> Waiting {
     let mut waiting = Waiting::default();
     let refused = schedule(state).refused;

@@ -1,4 +1,5 @@
-//! `WatchStack`: a stack now and after each change of it; changes that come faster than the client reads are one.
+//! `WatchStack`: streams a stack's current state and every later change. Changes are coalesced if the client reads too
+//! slowly.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,17 +16,17 @@ use super::waiting;
 use crate::state::State;
 use crate::store::Store;
 
-/// What a watcher reads.
+/// The stream of stack states sent to a client.
 pub type StackStream = Pin<Box<dyn Stream<Item = Result<StackState, Status>> + Send>>;
 
-/// Least time between two messages.
+/// Minimum interval between two messages.
 const COALESCE: Duration = Duration::from_millis(20);
 
-/// What is watched.
+/// The objects that a client watches.
 pub enum Scope {
-    /// A stack.
+    /// All services and networks of the named stack.
     Stack(String),
-    /// Services.
+    /// Individual services.
     Services(Vec<ServiceId>),
 }
 
@@ -37,7 +38,7 @@ struct Watcher {
     sent_at: Instant,
 }
 
-/// Its states.
+/// Streams the state of the watched stack or services whenever it changes.
 pub fn watch(store: Arc<Store>, scope: Scope) -> StackStream {
     let changes = store.watch();
     let watcher = Watcher { store, scope, changes, sent: None, sent_at: Instant::now() };
@@ -48,7 +49,7 @@ pub fn watch(store: Arc<Store>, scope: Scope) -> StackStream {
 }
 
 impl Watcher {
-    /// The next state that differs; `None` once the manager ends.
+    /// Waits for the next state that differs from the last one sent. Returns `None` when the manager stops.
     async fn next(&mut self) -> Option<StackState> {
         loop {
             if self.sent.is_some() {

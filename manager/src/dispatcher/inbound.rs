@@ -1,4 +1,5 @@
-//! The agent's half of a session. Every message passes [`crate::worker_input`] here before it is proposed.
+//! Handles the messages that an agent sends in a session. Each is validated by [`crate::worker_input`] before it is
+//! proposed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::state::Command;
 use crate::store::now;
 use crate::worker_input::{Account, Sender, validate_description, validate_status};
 
-/// How often what a node says of itself is written again while the disk is full.
+/// Interval between attempts to write a node's description while the disk is full.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Validated statuses that wait for the node's write budget: the newest one of each of its tasks.
+/// Validated statuses that wait for the node's write budget. Only the newest status of each task is kept.
 type Pending = BTreeMap<TaskId, TaskStatus>;
 
 /// The receiving side of one node's session.
@@ -63,7 +64,7 @@ impl Inbound<'_> {
                         pending.extend(valid.map(|status| (task, status)));
                     }
                 }
-                // The newest one is answered, when there is room for an answer.
+                // Only the newest heartbeat gets a response, once the outgoing queue has space.
                 Some(FromAgent::Heartbeat(Heartbeat { at })) => drop(beats.send_replace(at)),
                 Some(FromAgent::Acknowledge(Acknowledge { sequence })) => note(Event::Acknowledged { sequence }),
                 Some(FromAgent::Description(description)) => {
@@ -135,7 +136,7 @@ fn parse_report(report: TaskReport) -> Result<(TaskId, TaskStatus), Status> {
     let TaskReport { task, status } = report;
     let task = task.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
     let status = status.ok_or_else(|| Status::invalid_argument(format!("the report of task {task} has no status")))?;
-    // Deadlines are counted by the leader's clock; the node's may be a day off.
+    // Use the leader's clock, which deadlines are based on. The node's clock may be off by a day.
     Ok((task, TaskStatus { at: now(), ..TaskStatus::try_from(status)? }))
 }
 

@@ -1,8 +1,11 @@
-//! The dispatcher: one session per agent. Assignments go down as differences, statuses come up in batches, heartbeats keep the
-//! node alive; a lost stream is not a dead node, a missed deadline is.
+//! The dispatcher, which holds one session per agent. It sends assignments as diffs, and receives batched task statuses
+//! and heartbeats. A node is marked down when it misses its heartbeat deadline, not when its stream breaks.
 //!
-//! - `session`: the life of one stream · `sessions`: one live session per node · `reports`: statuses of all agents into one entry
-//! - `progress`: how far the nodes are, which ends of tasks wait for · `inbound`: validates and throttles what an agent sends
+//! - `session`: the lifecycle of one stream
+//! - `sessions`: keeps one live session per node
+//! - `reports`: batches all agents' task statuses into one log entry
+//! - `progress`: tracks the acknowledgements that task shutdowns wait for
+//! - `inbound`: validates and throttles messages from an agent
 
 mod inbound;
 mod progress;
@@ -26,12 +29,12 @@ use reports::Reports;
 use session::ManagerStream;
 use sessions::Sessions;
 
-/// The service of this API.
+/// The gRPC service that implements the dispatcher API.
 pub struct DispatcherApi {
     shared: Arc<Shared>,
 }
 
-/// What all sessions share.
+/// State shared by all sessions.
 struct Shared {
     store: Arc<Store>,
     nodes: Arc<NodeWatch>,
@@ -43,7 +46,7 @@ struct Shared {
 }
 
 impl DispatcherApi {
-    /// Serves this store, telling `nodes` who is heard of and `reach` who can be called.
+    /// Creates the service. It reports heartbeats to `nodes` and registers connected agents with `reach`.
     pub(crate) fn new(store: Arc<Store>, nodes: Arc<NodeWatch>, reach: Arc<Reach>) -> Self {
         let reports = Reports::start(store.clone());
         let (sessions, progress) = (Sessions::default(), Progress::default());

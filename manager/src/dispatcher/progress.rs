@@ -1,4 +1,4 @@
-//! How far the nodes are, as all sessions of this term know it.
+//! Tracks which state version each node has acknowledged, across all sessions of the current Raft term.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use crate::assignment::{Audience, Balancers, Event};
 use crate::state::State;
 
-/// What agents have acknowledged.
+/// Thread-safe tracker of the agents' acknowledgements.
 pub struct Progress {
     start: Instant,
     term: Mutex<(u64, Balancers)>,
-    /// Somebody is further than before.
+    /// Signaled when a node's acknowledged version may have advanced.
     changes: watch::Sender<()>,
 }
 
@@ -25,7 +25,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Forgets what an earlier term knew.
+    /// Discards the acknowledgements of earlier terms.
     pub fn begin(&self, term: u64) {
         let mut known = self.term.lock().unwrap_or_else(PoisonError::into_inner);
         if known.0 != term {
@@ -33,7 +33,7 @@ impl Progress {
         }
     }
 
-    /// Something has happened in a node's session.
+    /// Records an event from a node's session.
     pub fn note(&self, node: NodeId, session: u64, event: Event) {
         let further = self.term.lock().unwrap_or_else(PoisonError::into_inner).1.step(node, session, event);
         if further {
@@ -41,22 +41,23 @@ impl Progress {
         }
     }
 
-    /// Whom the change that led to this version concerns.
+    /// Records which nodes the change to `version` affects.
     pub fn concern(&self, audience: &Audience, version: u64) {
         self.term.lock().unwrap_or_else(PoisonError::into_inner).1.concern(audience, version);
         self.changes.send_replace(());
     }
 
-    /// Tells when somebody is further.
+    /// Returns a receiver that is notified when a node's acknowledged version may have advanced.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Keeps a node's tasks from ending while balancers may lead to them; when to look again at the latest, if any is kept.
+    /// Delays task shutdowns in a node's assignments while load balancers may still route to those tasks. Returns the
+    /// latest time to check again, or `None` if nothing was delayed.
     pub fn hold_back(&self, state: &State, told: &mut Assignments) -> Option<Instant> {
         let now = self.start.elapsed();
         let again = self.term.lock().unwrap_or_else(PoisonError::into_inner).1.hold_back(state, told, now);
-        // A little later, so that the deadline has passed for certain.
+        // Add a millisecond to be sure that the deadline has passed.
         again.map(|at| self.start + at + Duration::from_millis(1))
     }
 }

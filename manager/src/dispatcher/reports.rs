@@ -1,4 +1,5 @@
-//! Statuses of all agents: what arrives while a proposal is under way rides in the next one, a task's newest report only.
+//! Batches the task statuses of all agents. Statuses that arrive during a proposal go into the next one, keeping only
+//! the newest per task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,32 +12,32 @@ use crate::error::Error;
 use crate::state::Command;
 use crate::store::Store;
 
-/// Messages of agents that wait; a full queue makes their streams wait.
+/// Capacity of the queue of agent messages. A full queue applies backpressure to the agents' streams.
 const QUEUE: usize = 256;
-/// Most reports in one entry.
+/// Soft limit on the number of status reports per log entry.
 const BATCH: usize = 4096;
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
 
 type Report = (NodeId, Vec<(TaskId, TaskStatus)>);
-/// The newest status of each task, by the node that reports it.
+/// The newest status of each task, grouped by the reporting node.
 type Batch = BTreeMap<NodeId, BTreeMap<TaskId, TaskStatus>>;
 
-/// The queue's end that sessions write to.
+/// The handle through which sessions queue task statuses.
 #[derive(Clone)]
 pub struct Reports {
     queue: mpsc::Sender<Report>,
 }
 
 impl Reports {
-    /// Starts the task that proposes; it ends when nobody can report any more, or Raft has ended.
+    /// Spawns the task that proposes the batches. It exits when all handles are dropped or Raft stops.
     pub fn start(store: Arc<Store>) -> Self {
         let (queue, reports) = mpsc::channel(QUEUE);
         tokio::spawn(run(store, reports));
         Self { queue }
     }
 
-    /// Queues a node's reports; waits while the queue is full.
+    /// Queues a node's reports, waiting while the queue is full.
     pub async fn send(&self, node: NodeId, reports: Vec<(TaskId, TaskStatus)>) -> Result<(), Error> {
         let sent = self.queue.send((node, reports)).await;
         sent.map_err(|_| Error::Stopped { reason: "it takes no more reports".into() })
@@ -80,8 +81,8 @@ fn commands(batch: &Batch) -> Vec<Command> {
     batch.iter().map(command).collect()
 }
 
-/// Reports are not acknowledged, so they are kept until they are in the log, or nobody here can put them there: agents tell a new
-/// leader everything again.
+/// Proposes a batch, retrying until it is committed, because agents do not resend reports within a session. Drops the
+/// batch if this manager stops or loses leadership, since agents resend everything to a new leader.
 async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: Batch) {
     let mut delay = RETRY_FIRST;
     loop {
@@ -95,7 +96,7 @@ async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: B
                 tracing::error!(%refusal, nodes = ?batch.keys(), "reports of tasks were refused");
                 return;
             }
-            // One node's must not keep the others' back.
+            // One node's rejected reports must not block those of other nodes.
             Error::Refused(_) => return propose_singly(store, batch).await,
             error => tracing::warn!(%error, retry_in = ?delay, "reports of tasks wait"),
         }

@@ -1,4 +1,5 @@
-//! The life of one session: hello, welcome, everything, then differences; statuses and heartbeats the other way.
+//! The lifecycle of one agent session. After the handshake, the manager sends the full assignments and then diffs. The
+//! agent sends task statuses and heartbeats.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,17 +30,17 @@ use crate::raft::Leadership;
 use crate::state::{Command, State};
 use crate::worker_input::{Sender, validate_description};
 
-/// What an agent reads.
+/// The stream of messages sent to an agent.
 pub type ManagerStream = Pin<Box<dyn Stream<Item = Result<ManagerMessage, Status>> + Send>>;
 
-/// How long an agent may take to say hello.
+/// How long an agent may take to send its first message.
 pub(super) const HELLO: Duration = Duration::from_secs(10);
-/// Messages that an agent has not read yet. While they stand, further changes become one difference.
+/// Capacity of the queue of messages to an agent. While it is full, further changes are merged into one diff.
 const QUEUE: usize = 2;
-/// Least time between two differences.
+/// Minimum interval between two diffs.
 const COALESCE: Duration = Duration::from_millis(5);
 
-/// Takes the hello and starts the session.
+/// Reads the agent's hello message, registers the node and starts the session.
 pub async fn open(
     shared: Arc<Shared>,
     caller: Caller,
@@ -64,35 +65,38 @@ pub async fn open(
         }
         validate_description(&state, sender, description)?
     };
-    // An older session ends first: what it has yet to write of the node would undo what is newer, as the claim of an address.
+    // End any older session first. Its pending write of the node description could otherwise overwrite newer data, such
+    // as an address reservation.
     shared.sessions.release(&shared.sessions.claim(node));
-    // By what the managers know now they keep what the node says of itself.
+    // The current feature level determines which fields of the node description are stored.
     let level = level_in(&shared.store.snapshot());
     let register = Command::RegisterNode { node, description: description.clone() };
     let untold = match shared.store.propose(vec![register]).await {
         Ok(_) => None,
-        // A node that is known goes on, or it would be taken for lost.
+        // Keep the session of an already registered node when the disk is full. Otherwise the node would be marked
+        // down.
         Err(error) if error.is_full_disk() && shared.store.snapshot().nodes.contains_key(&node) => Some(description),
         Err(error) => return Err(to_status(&error)),
     };
     shared.nodes.heard(node);
     tracing::info!(%node, "session opened");
-    // One place more is for the last word, which an agent gets though it has not read the rest yet.
+    // One extra slot is reserved for the final error status, so it can be queued even if the agent has not read the
+    // other messages.
     let (outgoing, messages) = mpsc::channel(QUEUE + 1);
     tokio::spawn(run(shared, (node, agent, level), (term, caller), (incoming, untold), outgoing));
     Ok(Box::pin(ReceiverStream::new(messages)))
 }
 
-/// What the session with an agent depends on.
+/// The agent's capabilities, from the session handshake.
 #[derive(Debug, Clone, Copy)]
 struct Agent {
-    /// The version of the messages, which both speak.
+    /// The negotiated protocol version.
     protocol: u32,
-    /// It opens connections that it is called for.
+    /// Whether the agent opens reverse tunnels on request.
     carries: bool,
 }
 
-/// Who begins a session.
+/// The parsed contents of an agent's hello message.
 #[derive(Debug)]
 struct Greeting {
     node: NodeId,
@@ -112,7 +116,8 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<Greeting, Status> {
     Ok(Greeting { node, description: description.try_into()?, agent: Agent { protocol, carries } })
 }
 
-/// Runs until either side ends, a newer session takes the node's place, or the term ends; says why if the agent can still hear it.
+/// Runs the session until either side closes it, a newer session of the node replaces it, or the Raft term ends. Sends
+/// the reason to the agent if it is still connected.
 async fn run(
     shared: Arc<Shared>,
     (node, agent, level): (NodeId, Agent, Option<u32>),
@@ -149,11 +154,12 @@ fn superseded() -> Status {
 }
 
 async fn term_ends(shared: &Shared, term: u64) {
-    // An error means that Raft is gone, which ends the term too.
+    // An error means that Raft has stopped, which also ends the term.
     let _ = shared.store.leadership().wait_for(|now| *now != Leadership::Leads { term }).await;
 }
 
-/// Sends everything, then what has changed since the message before; `None` when the agent no longer reads.
+/// Sends the full assignments, then a diff after each change. Returns the status to end the session with, or `None` if
+/// the agent has disconnected.
 async fn send(
     shared: &Shared,
     (node, agent, level): (NodeId, Agent, Option<u32>),
@@ -175,7 +181,7 @@ async fn send(
     let mut viewed = None;
     let (mut sequence, mut answered) = (0, 0);
     loop {
-        // The place in the queue first: the difference is then of the newest state.
+        // Reserve the queue slot first, so that the diff is computed from the newest state.
         let place = outgoing.reserve().await.ok()?;
         news.mark_unchanged();
         progress.mark_unchanged();
@@ -209,7 +215,8 @@ async fn send(
             drop(place);
             note(Event::Unchanged { version: state.version });
         }
-        // Behind the assignments of the same state, so that nothing runs by a lease that is another node's by now.
+        // Send the lease after the assignments of the same state, so that it cannot keep a task running that has moved
+        // to another node.
         let needs_lease = told.all().tasks.values().any(|task| task.fence.is_some());
         let heartbeat = *beats.borrow_and_update();
         if needs_lease && heartbeat != answered && may_have_lease(shared, &state, node) {
@@ -218,11 +225,11 @@ async fn send(
             outgoing.send(message(ToAgent::Lease(Lease { heartbeat, duration }))).await.ok()?;
         }
         tokio::select! {
-            // News end with the place, which may be seen here first.
+            // The channel closes when a newer session replaces this one, which may be noticed here first.
             changed = news.changed() => if changed.is_err() {
                 return Some(superseded());
             },
-            // Its sender lives as long as the session.
+            // This cannot fail, because the sender lives as long as the session.
             _ = beats.changed(), if needs_lease => {}
             _ = progress.changed(), if held.is_some() => {}
             () = tokio::time::sleep_until(held.unwrap_or(begin)), if held.is_some() => {}
@@ -231,7 +238,8 @@ async fn send(
     }
 }
 
-/// Whether the node may run what must not run twice. Another one may do so already if the node is down, or if this manager no longer leads.
+/// Returns whether the node may get a lease for singleton tasks. If the node is down or this manager is no longer the
+/// leader, another node may already be running them.
 fn may_have_lease(shared: &Shared, state: &State, node: NodeId) -> bool {
     let is_ready = state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
     is_ready && shared.nodes.may_have_lease(node) && shared.store.raft().is_confirmed()
@@ -245,7 +253,7 @@ fn level_in(state: &State) -> Option<u32> {
     state.cluster.as_ref().map(|cluster| cluster.level)
 }
 
-/// Why a session cannot go on as it began.
+/// Returns the status to end the session with if the node is no longer a member or the heartbeat timeout has changed.
 fn ends(state: &State, node: NodeId, patience: Duration) -> Option<Status> {
     let is_open = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
     if is_open && state.nodes.get(&node).is_none_or(|node| node.key.is_empty()) {
@@ -254,10 +262,10 @@ fn ends(state: &State, node: NodeId, patience: Duration) -> Option<Status> {
     (patience_in(state) != patience).then(|| Status::unavailable("the time between heartbeats has changed"))
 }
 
-/// What a node has to know of its cluster; nothing while that is not open to others.
+/// Returns the cluster information that a node needs, or `None` before `swarm init`.
 fn view(state: &State, node: NodeId) -> Option<ClusterView> {
     let identity = state.cluster.as_ref()?.identity.as_ref()?;
-    // One that is demoted stays a manager until the others do without it.
+    // A demoted node remains a manager until it has been removed from the Raft group.
     let node = state.nodes.get(&node)?;
     let role = if node.manager.is_some() { NodeRole::Manager } else { node.spec.role };
     Some(ClusterView {
@@ -272,7 +280,7 @@ fn view(state: &State, node: NodeId) -> Option<ClusterView> {
 mod tests {
     use super::*;
 
-    /// As an agent says it that speaks these versions, by field numbers: `highest` is not there in releases before.
+    /// Builds a hello message for these protocol versions from raw field numbers. Older releases omit `highest`.
     fn hello(protocol: u8, highest: Option<u8>) -> AgentMessage {
         let node = NodeId::from_random(1).to_string();
         let name = [&[0x12, node.len() as u8], node.as_bytes()].concat();

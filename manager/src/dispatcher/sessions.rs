@@ -1,5 +1,5 @@
-//! One live session per node: a newer one ends the older, whose agent has gone or has lost its stream. And word for those that a
-//! change of the state concerns.
+//! Keeps one live session per node, and notifies sessions of state changes that affect their node. A new session ends
+//! the node's previous one, whose agent has exited or lost its stream.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::assignment::{Audience, Changes};
 use crate::state::State;
 use crate::store::Store;
 
-/// The live sessions.
+/// The registry of live sessions.
 #[derive(Default)]
 pub struct Sessions {
     live: Mutex<Live>,
@@ -22,7 +22,7 @@ pub struct Sessions {
 struct Live {
     number: u64,
     by_node: BTreeMap<NodeId, Session>,
-    /// What is due follows from the changes up to this state.
+    /// The latest state whose changes have been recorded in the sessions.
     state: Arc<State>,
 }
 
@@ -30,23 +30,23 @@ struct Session {
     number: u64,
     end: oneshot::Sender<()>,
     news: watch::Sender<()>,
-    /// What has changed for its node since it last asked.
+    /// Changes that affect the node and that the session has not fetched yet.
     due: Changes,
 }
 
-/// A node's place; resolves when a newer session takes it.
+/// A session's registration as the live session of its node.
 pub struct Claim {
     node: NodeId,
-    /// No other session has it.
+    /// The unique ID of the session.
     pub number: u64,
-    /// Fires when a newer session has taken over.
+    /// Fires when a newer session has replaced this one.
     pub superseded: oneshot::Receiver<()>,
-    /// Changes when the node may have to know something else.
+    /// Notified when the node's assignments may have changed.
     pub news: watch::Receiver<()>,
 }
 
 impl Sessions {
-    /// Takes the node's place.
+    /// Registers a new session for `node` and ends the previous one, if any.
     pub fn claim(&self, node: NodeId) -> Claim {
         let mut live = self.live();
         live.number += 1;
@@ -54,7 +54,7 @@ impl Sessions {
         let ((end, superseded), (news, changes)) = (oneshot::channel(), watch::channel(()));
         let session = Session { number, end, news, due: Changes::everything() };
         if let Some(older) = live.by_node.insert(node, session) {
-            // It may have ended by itself.
+            // The older session may have ended already.
             let _ = older.end.send(());
         }
         Claim { node, number, superseded, news: changes }
@@ -64,7 +64,7 @@ impl Sessions {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells each session of the changes that concern its node, until Raft has ended.
+    /// Notifies each session of the changes that affect its node, until Raft stops.
     pub async fn spread_news(&self, store: &Store, progress: &Progress) {
         let mut changes = store.watch();
         loop {
@@ -76,7 +76,7 @@ impl Sessions {
         }
     }
 
-    /// The state as it is now, and what has changed for a session's node since it asked for that last.
+    /// Returns the current state, and the changes that affect the session's node since its previous call.
     pub fn due(&self, store: &Store, progress: &Progress, claim: (NodeId, u64)) -> (Arc<State>, Changes) {
         let mut live = self.follow(store, progress, Some(claim.0));
         let session = live.by_node.get_mut(&claim.0).filter(|session| session.number == claim.1);
@@ -84,12 +84,13 @@ impl Sessions {
         (live.state.clone(), due)
     }
 
-    /// Notes for each session what has changed for its node, and tells all of them but that of the node that asks.
+    /// Records new state changes in each affected session and notifies it. The session of the calling node is not
+    /// notified.
     fn follow(&self, store: &Store, progress: &Progress, asks: Option<NodeId>) -> MutexGuard<'_, Live> {
         let mut live = self.live();
         let after = store.snapshot();
         let before = std::mem::replace(&mut live.state, after.clone());
-        // Without a session there is nobody to tell, as on managers that do not lead.
+        // Skip the diff if there are no sessions, as on a follower.
         if Arc::ptr_eq(&before, &after) || live.by_node.is_empty() {
             return live;
         }
@@ -104,7 +105,7 @@ impl Sessions {
         live
     }
 
-    /// Gives the place back, unless a newer session has it.
+    /// Unregisters the session, unless a newer one has replaced it.
     pub fn release(&self, claim: &Claim) {
         let mut live = self.live();
         if live.by_node.get(&claim.node).is_some_and(|session| session.number == claim.number) {

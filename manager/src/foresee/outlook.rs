@@ -1,4 +1,4 @@
-//! What becomes of services: their tasks before a change beside those that there are once all has come to rest.
+//! Summarizes a dry run per service, by comparing its tasks before the change and after convergence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,50 +8,50 @@ use super::Action;
 use crate::scheduler::schedule;
 use crate::state::{Event, State};
 
-/// What becomes of a service.
+/// The predicted changes to one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outlook {
-    /// Its full name.
+    /// The full name of the service.
     pub name: String,
-    /// It is created, updated, removed, or as it was while tasks of it change.
+    /// Whether the service is created, updated or removed. It is `Unchanged` if only its tasks change.
     pub action: Action,
-    /// What is declared otherwise.
+    /// The fields of the spec that change.
     pub differences: Vec<Difference>,
-    /// Its image.
     pub image: String,
-    /// The tasks to which something happens.
+    /// The tasks that change.
     pub turns: Vec<Turn>,
-    /// How many stay as they are.
+    /// The number of tasks that do not change.
     pub kept: u32,
 }
 
-/// What happens to a task, or in its place.
+/// The predicted change to a task or its slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
-    /// Its name, without what changes from task to task.
+    /// The task's name without the task ID.
     pub name: String,
-    /// It is started, stopped, restarted, replaced or moved.
+    /// Whether the task is started, stopped, restarted, replaced or moved.
     pub action: Action,
-    /// Where it was.
+    /// The node before the change.
     pub from: Option<NodeId>,
-    /// Where it is from then on.
+    /// The node after the change.
     pub to: Option<NodeId>,
-    /// Why it is nowhere yet.
+    /// The reason why the task cannot be scheduled, if any.
     pub waits: Option<String>,
 }
 
-/// The services of these events, or of tasks in them.
+/// Returns the services that `events` affect, directly or through their tasks.
 pub fn touched(state: &State, events: &[Event]) -> BTreeSet<ServiceId> {
     let service = |event: &Event| match event {
         Event::Service(id) => Some(*id),
-        // One that was replaced at once has a successor, which is in them too.
+        // A task that is already deleted can be skipped, because its replacement is in `events` too.
         Event::Task(id) => state.tasks.get(id).map(|task| task.service),
         _ => None,
     };
     events.iter().filter_map(service).collect()
 }
 
-/// What becomes of these services; `declared` is the state when nothing had been done yet, `after` when all is done.
+/// Returns the changes to each of the given services. `declared` is the state right after the command, and `after` is
+/// the converged state.
 pub fn of(before: &State, declared: &State, after: &State, touched: &BTreeSet<ServiceId>) -> Vec<Outlook> {
     let refused = schedule(after).refused;
     let look = |id: &ServiceId| {
@@ -86,7 +86,7 @@ pub fn of(before: &State, declared: &State, after: &State, touched: &BTreeSet<Se
     outlooks
 }
 
-/// The newest live task of each place.
+/// Returns the newest live task in each slot.
 fn places(state: &State, service: ServiceId) -> BTreeMap<Place, &Task> {
     let mut places: BTreeMap<Place, &Task> = BTreeMap::new();
     for task in state.tasks_of(service).filter(|task| task.is_live()) {
@@ -98,7 +98,7 @@ fn places(state: &State, service: ServiceId) -> BTreeMap<Place, &Task> {
     places
 }
 
-/// What happens in a place; `None`: nothing.
+/// Returns the action that turns a slot's `old` task into its `new` one, or `None` if nothing changes.
 fn turn(old: Option<&Task>, new: Option<&Task>) -> Option<Action> {
     let runs = |task: &Task| !task.status.state.is_terminal() && !task.intent.stopped;
     match (old, new) {
@@ -110,7 +110,7 @@ fn turn(old: Option<&Task>, new: Option<&Task>) -> Option<Action> {
             _ if new.intent.restarts > old.intent.restarts => Some(Action::Restarted),
             _ => None,
         },
-        // Its container begins once more.
+        // The new task starts the old task's container again.
         (Some(old), Some(new)) if new.continues == Some(old.id) => Some(Action::Started),
         (Some(old), Some(new)) if old.node == new.node => Some(Action::Replaced),
         _ => Some(Action::Moved),
@@ -144,13 +144,13 @@ fn differences(before: &State, declared: &State, old: &Service, new: &Service) -
     found
 }
 
-/// Whether a network that the service is on is another one from now on.
+/// Returns whether the spec of any of the service's networks changes.
 fn has_other_network(before: &State, declared: &State, network: &NetworkMode) -> bool {
     let spec = |state: &State, name: &str| state.network_named(name).map(|network| network.spec.clone());
     network.attachments().iter().any(|on| spec(before, &on.network) != spec(declared, &on.network))
 }
 
-/// Whether something is made anew with which the service restarts.
+/// Returns whether a dependency with `restart: true` is recreated, which restarts this service too.
 fn restarts_with_others(before: &State, declared: &State, spec: &ServiceSpec) -> bool {
     let Some(member) = &spec.stack else { return false };
     let version =
@@ -208,7 +208,7 @@ mod tests {
         let told_other = told(&world, other);
         assert!(told_other[0].starts_with("shop-web Updated [\"image\"] [\"Replaced "), "{told_other:?}");
         assert!(told_other.len() == 1 && told_other[0].ends_with("kept 0"), "{told_other:?}");
-        // What is there is where it is put: the plan comes true.
+        // The real update places the tasks where the dry run predicted.
         let command = world.apply_command(shop("b", 2), |_| ());
         let plan = foresee(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
         world.up(shop("b", 2)).unwrap();
@@ -270,7 +270,7 @@ mod tests {
         drain(&mut world, 1);
         let first = world.apply_command(shop("a", 1), |_| ());
         assert!(told(&world, first).iter().all(|line| line.contains("Started 0-2")));
-        // One that is there already moves.
+        // A task that already runs on the drained node moves.
         there.up(shop("a", 1)).unwrap();
         there.finish();
         let (from, to) = if there.live("web")[0].node == Some(node(1)) { (1, 2) } else { (2, 1) };
@@ -317,7 +317,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// A saved plan is held against another one of the same change. The second change finds a node that has just joined.
+        /// A saved plan is compared with a new dry run of the same change, so the result must not depend on random IDs.
+        /// The second change runs just after a node has joined.
         #[test]
         fn a_plan_is_the_same_by_any_ids_and_comes_true(
             seeds: [u32; 3],

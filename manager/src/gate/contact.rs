@@ -1,4 +1,5 @@
-//! Who is who, as far as this manager can know: what its state says of other managers counts while a leader keeps it up to date.
+//! Tracks contact with the leader. A manager relies on its state to identify other managers only while a leader keeps
+//! that state up to date.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,15 +10,16 @@ use model::NodeRole;
 use crate::access::{self, Caller};
 use crate::store::Store;
 
-/// A manager that has heard no leader that it knows for so long, four heartbeats, may be behind.
+/// After this long (four heartbeats) without contact from a known leader, this manager's state may be stale.
 const SILENT: Duration = Duration::from_secs(1);
 
-/// When a leader that the state knows has last spoken.
+/// The time of the last message from a leader that is listed in the state.
 #[derive(Clone, Default)]
 pub struct Contact(Arc<Mutex<Option<Instant>>>);
 
 impl Contact {
-    /// As [`access::identify`], but a manager that may be behind takes a manager's certificate at its word in Raft.
+    /// Identifies a peer like [`access::identify`]. If this manager's state may be stale, it trusts the manager role in
+    /// the peer's certificate for Raft calls.
     pub fn identify(&self, store: &Store, peer: &Peer, path: &str) -> Result<Caller, String> {
         let state = store.snapshot();
         let (known, manager) =

@@ -1,4 +1,4 @@
-//! Bounds the requests that one worker has in progress, and with them the memory that it can hold on a manager.
+//! Limits the number of requests that one worker has in progress, and so the memory that it can consume on a manager.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ impl InFlight {
     /// Counts a worker's request to a `path` that it may call. Returns `None` for other callers.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` at [`access::concurrency_max`].
+    /// Returns `RESOURCE_EXHAUSTED` if the worker has reached [`access::concurrency_max`].
     pub fn acquire(&self, caller: Caller, path: &str) -> Result<Option<Permit>, Status> {
         let Caller::Node { node, role: NodeRole::Worker } = caller else { return Ok(None) };
         let (key, limit) = ((node, path.to_owned()), access::concurrency_max(path));

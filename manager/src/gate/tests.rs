@@ -1,4 +1,4 @@
-//! The gate before a real manager, of which one answer gets lost.
+//! Tests of the middleware in front of a real manager, including lost responses.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,7 +19,7 @@ use crate::state::{Command, OpenCluster};
 use crate::world::{STACK, rolling, secret, stack};
 use crate::{Manager, ManagerConfig};
 
-/// A leader that can go away when it has done what was asked for, and has not said so yet.
+/// A leader that can fail after applying a request but before responding.
 #[derive(Clone)]
 struct Leader {
     control: ControlServer<ControlApi>,
@@ -72,7 +72,7 @@ async fn what_was_done_before_the_answer_got_lost_is_done_once() {
         let request = ApplyStackRequest { stack: Some(stack([web]).into()), ..ApplyStackRequest::default() };
         control.apply_stack(request).await.unwrap();
     }
-    // Twice would be forth again.
+    // Applying the rollback twice would undo it.
     goes.store(true, Ordering::SeqCst);
     let back = control.rollback_stack(RollbackStackRequest { stack: STACK.into(), release: 0 }).await.unwrap();
     assert_eq!(back.into_inner().release, 1);

@@ -1,4 +1,4 @@
-//! Describes an import for the manager who approves it. Secret values and environment variables are left out.
+//! Describes an import for the operator who approves it. Secret values and environment variables are omitted.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use model::{
 /// A heading line and its `label: values` lines.
 type Block = Vec<String>;
 
-/// Returns the description. All text from the node is escaped, so it cannot add lines or control the terminal.
+/// Returns a readable description of the import. All text from the node is escaped, so it cannot add lines or control
+/// the terminal.
 pub(super) fn describe(projects: &Projects) -> String {
     let Projects { networks, secrets, configs, services, tasks: _, firewall, releases } = projects;
     let current_services = services.iter().map(|it| service(&it.spec, &it.endpoint.ports));

@@ -1,11 +1,11 @@
-//! Bounds on the size of an import. All other changes to the cluster wait while one is applied.
+//! Size limits for an import. All other changes to the cluster wait while an import is applied.
 
 use model::{Network, Projects, Release, Service};
 use prost::Message;
 
-/// Maximum networks, and maximum services. Managers compare each of them with all others.
+/// Maximum number of networks, and of services. Managers compare each of them with all the others.
 const OBJECTS_MAX: usize = 2_000;
-/// Maximum firewall rules. The whole cluster has 1,000.
+/// Maximum number of firewall rules. The limit for the whole cluster is 1,000.
 const RULES_MAX: usize = 100;
 /// Maximum bytes of an encoded request. It must fit into one log entry.
 const ENCODED_MAX: usize = 15 << 20;
@@ -33,11 +33,11 @@ fn decoded_size(message: Option<&str>) -> usize {
     }
 }
 
-/// Checks the body of a `Membership.Import` call before it is decoded. An empty service takes two bytes on the wire
-/// and kilobytes in memory, so a limit on the encoded size is not enough.
+/// Checks the body of a `Membership.Import` call before it is decoded. An empty service takes two bytes on the wire and
+/// kilobytes in memory, so a limit on the encoded size is not enough.
 ///
 /// # Errors
-/// Returns why the body is too large or is not exactly one request.
+/// Fails if the body is too large or is not exactly one request.
 pub fn check_encoded(body: &[u8]) -> Result<(), String> {
     let too_large = |what: &str, limit: usize| {
         format!("the import is larger than {} MiB {what}: remove some projects from the node first", limit >> 20)

@@ -1,7 +1,7 @@
 //! Reviews a `swarm join --import` request before anything is written to the log (ADR 46). Pure.
 //!
-//! Anyone with a join token can send a request. An unapproved request only ever reaches [`PendingImports`], in the
-//! leader's memory. `apply` checks the approval again, so this module is not what keeps an import out of the state.
+//! Anyone with a join token can send a request. An unapproved request is only stored in [`PendingImports`], in the
+//! leader's memory. `apply` checks the approval again, so enforcement does not depend on this module.
 
 mod describe;
 mod limits;
@@ -19,25 +19,24 @@ pub use pending::{PendingImport, PendingImports};
 /// The feature level that introduced approvals.
 const LEVEL: u32 = 2;
 
-/// What to do with a request.
+/// The outcome of reviewing an import request.
 #[derive(Debug, Clone)]
 pub enum Review {
     /// A manager has approved this content: propose the command.
     Approved {
-        /// The import id.
         id: String,
         /// The command that imports the projects.
         command: Box<Command>,
     },
-    /// Keep the request for a manager to look at.
+    /// The request must be stored until a manager approves it.
     Pending(PendingImport),
 }
 
-/// Decides whether the import of `projects` by `node` can go ahead or must wait for approval.
+/// Decides whether the import of `projects` by `node` can proceed or must wait for approval.
 ///
 /// # Errors
-/// Returns why the import is too large or invalid in itself. A conflict with the cluster's objects is not an error:
-/// it is recorded in the pending request, so that a join token cannot be used to probe for names, ports and subnets.
+/// Fails if the import is too large or inherently invalid. A conflict with the cluster's objects is not an error. It is
+/// recorded in the pending request instead, so that a join token cannot be used to probe for names, ports and subnets.
 pub fn review(state: &State, node: NodeId, mut projects: Projects, now: Timestamp) -> Result<Review, Refusal> {
     if !state.is_at(LEVEL) {
         let level = state.cluster.as_ref().map_or(0, |cluster| cluster.level);
@@ -62,7 +61,8 @@ pub fn review(state: &State, node: NodeId, mut projects: Projects, now: Timestam
     Ok(Review::Pending(PendingImport { id, node, address, description, conflict, expires_at }))
 }
 
-/// Returns a state with only the cluster's settings and `node`, so that its refusals reveal nothing else.
+/// Returns a state with only the cluster's settings and `node`, so that validation errors reveal nothing about other
+/// objects.
 fn without_objects(state: &State, node: NodeId) -> State {
     let mut empty = State::default();
     let without_rules = |cluster: &model::Cluster| model::Cluster { firewall: Default::default(), ..cluster.clone() };

@@ -6,23 +6,21 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::{NodeId, Timestamp};
 
-/// Maximum pending requests. The oldest makes room for a new one.
+/// Maximum number of pending requests. When it is reached, a new request evicts the oldest.
 pub(super) const PENDING_MAX: usize = 16;
 
-/// What a manager sees of a request. It contains no secret values and no control characters other than newlines.
+/// An import request as shown for approval. It contains no secret values and no control characters other than newlines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingImport {
-    /// The import id.
     pub id: String,
     /// The node that sent the request.
     pub node: NodeId,
     /// The address that the node reports.
     pub address: String,
-    /// What would be imported, in several lines.
+    /// A multi-line description of the objects to import.
     pub description: String,
-    /// Why the cluster would have refused the import at the time of the request.
+    /// The reason why the cluster would have rejected the import at the time of the request, if any.
     pub conflict: Option<String>,
-    /// When the request is forgotten.
     pub expires_at: Timestamp,
 }
 

@@ -1,4 +1,5 @@
-//! Drops leftovers from an import, so that they neither fail its validation nor change its id between two attempts.
+//! Drops leftover objects from an import, so that they neither fail validation nor change the import's ID between two
+//! attempts.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub(super) fn prune(projects: &mut Projects) {
     releases.iter_mut().flat_map(|release| &mut release.services).for_each(forget_node_id);
 }
 
-/// The node gets a new id when it joins, and its services are pinned to it anyway.
+/// Removes `node.id` constraints. The node gets a new ID when it joins, and its services are pinned to it anyway.
 fn forget_node_id(spec: &mut ServiceSpec) {
     spec.placement.constraints.retain(|constraint| constraint.attribute != Attribute::Id);
 }

@@ -1,4 +1,4 @@
-//! Waiting longer after each failure, and saying why.
+//! Exponential backoff that logs each failure.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use crate::error::Error;
 const FIRST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// The failures in a row.
+/// Exponential backoff based on the number of consecutive failures.
 #[derive(Debug, Default)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// Something has succeeded.
+    /// Resets the delay after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,4 +1,5 @@
-//! Proposes what the cores decide: on every change of the state, and when the nearest deadline comes.
+//! The leader's main loop. It runs the reconcilers and proposes their commands after every state change and at the
+//! nearest deadline.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,16 @@ use crate::error::Error;
 use crate::state::Refusal;
 use crate::store::{Store, id_source, now};
 
-/// Least time between two plans: changes that come meanwhile are decided on together.
+/// Minimum interval between two plans. Changes within the interval are handled together.
 const COALESCE: Duration = Duration::from_millis(5);
-/// Least wait for a deadline, should one that has passed be named again.
+/// Minimum sleep before a deadline. It prevents a busy loop if a plan returns a deadline that has already passed.
 const SHORTEST_WAIT: Duration = Duration::from_millis(20);
 
-/// What is to happen next.
+/// The loop's next action after proposing a plan.
 enum Next {
-    /// There was no room for everything.
+    /// Plan again immediately, because not all work fit into one log entry.
     GoOn,
-    /// Nothing until the state changes or this time comes.
+    /// Wait until the state changes or this time is reached.
     Wait(Option<Timestamp>),
 }
 
@@ -42,7 +43,7 @@ pub async fn run(store: &Store) {
                 }
                 tokio::time::sleep_until(begin + COALESCE).await;
             }
-            // Somebody else was faster; decide again on what there is now.
+            // The state changed concurrently. Plan again from the new state.
             Err(Error::Refused(refusal @ Refusal::Stale { .. })) => {
                 tracing::debug!(%refusal, "a plan was out of date");
                 tokio::time::sleep(COALESCE).await;
@@ -58,15 +59,15 @@ pub async fn run(store: &Store) {
     }
 }
 
-/// Waits until everything that was proposed before, by this leader or another, is in the state, or never will be: a plan made without it
-/// would do things twice.
+/// Waits until all earlier proposals, from this or a previous leader, are either applied or discarded. Planning before
+/// that could duplicate their work.
 async fn catch_up(store: &Store, backoff: &mut Backoff) {
     while let Err(error) = store.propose(Vec::new()).await {
         backoff.wait("nothing can be decided", &error).await;
     }
 }
 
-/// One plan.
+/// Computes and proposes one plan.
 async fn decide(store: &Store, agenda: &mut Agenda, begun: Instant) -> Result<Next, Error> {
     let now = now();
     agenda.tell_time(now, begun.elapsed());

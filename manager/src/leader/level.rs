@@ -1,11 +1,11 @@
-//! The cluster's feature level: what all of its managers know of the log. It goes up when the last one of them was upgraded, and then the
-//! managers use what is new.
+//! The cluster's feature level: the highest log format that all managers support. It is raised when the last manager
+//! has been upgraded, which enables the new features.
 
 use super::backoff::Backoff;
 use crate::state::Command;
 use crate::store::Store;
 
-/// Raises it, for one term.
+/// Raises the feature level whenever all managers support a higher one. Runs for one leader term.
 pub async fn run(store: &Store) {
     let (mut changes, mut levels) = (store.watch(), store.raft().levels());
     let mut backoff = Backoff::default();

@@ -1,4 +1,4 @@
-//! Who votes: the managers that the state has, one change at a time.
+//! Reconciles the Raft membership with the managers in the cluster state, one change at a time.
 
 use std::time::Duration;
 
@@ -10,27 +10,27 @@ use crate::raft::{Member, missed};
 use crate::state::{Command, State};
 use crate::store::Store;
 
-/// How often what could not be done yet is tried again.
+/// Delay before retrying a membership change.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What is to be done next.
+/// A change to the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
-    /// Bring a manager up to date.
+    /// Add a manager as a learner, so that it catches up on the log.
     Add(u64, String),
-    /// Let it vote.
+    /// Promote a learner to a voter.
     Promote(u64),
-    /// It has moved.
+    /// Update a member's address.
     Move(u64, String),
-    /// It is none any more.
+    /// Remove a member that is no longer a manager.
     Remove(u64),
-    /// It is none any more, and Raft has forgotten it.
+    /// Clear the Raft details of a demoted node that has already left the Raft group.
     Forget(NodeId),
-    /// One of these has to lead first.
+    /// Transfer leadership to one of these members, so that the current leader can be removed.
     HandOver(Vec<u64>),
 }
 
-/// What of the state is not yet so in the group, in the order in which it is tried.
+/// Returns the changes that make the Raft membership match the state, in the order in which to try them.
 fn due(state: &State, members: &[Member], own: u64) -> Vec<Change> {
     let managers = || state.nodes.values().filter_map(|node| Some((node, node.manager.as_ref()?)));
     let is_one = |node: &Node| node.spec.role == NodeRole::Manager;
@@ -46,22 +46,23 @@ fn due(state: &State, members: &[Member], own: u64) -> Vec<Change> {
     let gone = managers().filter(|(node, manager)| !is_one(node) && member(manager.raft).is_none());
     let wanted = |member: &&Member| managers().any(|(node, manager)| manager.raft == member.raft && is_one(node));
     let mut leaving: Vec<&Member> = members.iter().filter(|member| !wanted(member)).collect();
-    // The group can always spare who does not answer, and then perhaps others. A leader goes last, when another one leads.
+    // Remove unreachable members first, which is always safe and may allow further removals. The leader is removed
+    // last, after it has transferred leadership.
     leaving.sort_by_key(|member| (member.raft == own, member.answers));
     let heirs: Vec<u64> = members.iter().filter(|member| member.votes && wanted(member)).map(|it| it.raft).collect();
     let leaving = leaving.into_iter().filter_map(|member| match member.raft == own {
         false => Some(Change::Remove(member.raft)),
-        // The last one stays, whatever the state says.
+        // The last voter is never removed, regardless of the state.
         true => (!heirs.is_empty()).then(|| Change::HandOver(heirs.clone())),
     });
     joining.chain(gone.map(|(node, _)| Change::Forget(node.id))).chain(leaving).collect()
 }
 
-/// Checks that the managers that stay can decide without `node`. The group keeps its vote as long as they cannot, and who demotes it is to
-/// know why.
+/// Checks that the remaining managers would have a quorum without `node`. Raft keeps the node as a voter until they do,
+/// so the user who demotes it needs to know why.
 ///
 /// # Errors
-/// [`Error::Needed`].
+/// Returns [`Error::Needed`] with the unreachable managers.
 pub fn check_demotion(state: &State, members: &[Member], node: NodeId) -> Result<(), Error> {
     let leaving = state.nodes.get(&node);
     let raft = leaving.and_then(|node| node.manager.as_ref()).map(|manager| manager.raft);
@@ -83,7 +84,7 @@ fn due_now(store: &Store) -> Vec<Change> {
     if is_open { due(&state, &store.raft().members(), store.raft().id()) } else { Vec::new() }
 }
 
-/// Makes the group what the state says, for one term.
+/// Keeps the Raft membership in sync with the state. Runs for one leader term.
 pub async fn run(store: &Store) {
     let mut changes = store.watch();
     let mut backoff = Backoff::default();
@@ -99,7 +100,7 @@ pub async fn run(store: &Store) {
         match make_one(store, due.clone()).await {
             Ok(()) => backoff.reset(),
             Err(error) => {
-                // Who joins or leaves meanwhile does not wait as long as what cannot be done.
+                // Cut the backoff short if a manager joins or leaves, so that a blocked change does not delay it.
                 let others = async { while changes.changed().await.is_ok() && due_now(store) == due {} };
                 tokio::select! {
                     () = backoff.wait("the group of managers cannot be changed", &error) => {}
@@ -111,7 +112,8 @@ pub async fn run(store: &Store) {
     }
 }
 
-/// Makes the first of these that can be made: what has to wait holds up no other. The error is that of the last.
+/// Applies the first change that succeeds, so that a blocked change does not hold up the others. If all fail, returns
+/// the last error.
 async fn make_one(store: &Store, due: Vec<Change>) -> Result<(), Error> {
     let mut result = Ok(());
     for change in due {
@@ -176,13 +178,13 @@ mod tests {
         let demoted = state(&[(1, 10, "a", Manager), (2, 20, "b", Worker)]);
         assert_eq!(due(&demoted, &[own(), member(20, "b", true)], 10), [Change::Remove(20)]);
         assert_eq!(due(&demoted, &[own()], 10), [Change::Forget(NodeId::from_random(2))]);
-        // The leader itself is demoted: another one leads first, and removes it then.
+        // A demoted leader first transfers leadership. The new leader then removes it.
         let members = [own(), member(20, "b", true)];
         let own_demoted = state(&[(1, 10, "a", Worker), (2, 20, "b", Manager)]);
         assert_eq!(due(&own_demoted, &members, 10), [Change::HandOver(vec![20])]);
         assert_eq!(due(&own_demoted, &members, 20), [Change::Remove(10)]);
         assert_eq!(due(&state(&[(1, 10, "a", Worker)]), &[own()], 10), [], "the last one stays");
-        // Who does not answer goes first, and nobody waits for who does not come.
+        // Unreachable members are removed first, and a pending promotion does not block removals.
         let three = state(&[(1, 10, "a", Manager), (2, 20, "b", Worker), (3, 30, "c", Worker), (4, 40, "d", Manager)]);
         let silent = Member { answers: false, ..member(30, "c", true) };
         let members = [own(), member(20, "b", true), silent, member(40, "d", false)];
@@ -204,7 +206,7 @@ mod tests {
         three.nodes[&node(2)].spec.role = NodeRole::Worker;
         assert!(check_demotion(&three, &members, node(2)).is_err(), "who asks the next leader again hears the same");
         three.nodes[&node(2)].spec.role = NodeRole::Manager;
-        // Of those that stay, one is the majority of one.
+        // If only one manager remains, it is a quorum alone.
         three.nodes[&node(3)].spec.role = NodeRole::Worker;
         assert!(check_demotion(&three, &members, node(2)).is_ok());
         three.nodes[&node(3)].spec.role = NodeRole::Manager;

@@ -1,10 +1,12 @@
-//! What only the leader does. The loops begin when this manager is elected and are dropped with its term, wherever they stand:
-//! whatever they were about to propose, the next leader finds again in the state.
+//! The loops that run only on the leader. They start when this manager is elected and are cancelled at any point when
+//! its term ends. The next leader derives any unproposed work from the state again.
 //!
-//! - `plan`: what is to be done now, all cores on one draft of the state. Pure
-//! - `decide`: proposes plans, on every change and at the next deadline
-//! - `managers`: who votes in Raft · `rotation`: the end of a rotation of the CA · `level`: what all managers know
-//! - [`NodeWatch`]: marks nodes as ready and down
+//! - `plan`: runs all reconcilers on one draft of the state. Pure
+//! - `decide`: proposes a plan after every change and at the next deadline
+//! - `managers`: reconciles the Raft membership
+//! - `rotation`: finishes a CA rotation
+//! - `level`: raises the cluster's feature level
+//! - [`NodeWatch`]: marks nodes as ready or down
 
 mod backoff;
 mod decide;
@@ -28,7 +30,7 @@ use crate::state::{Command, Refusal};
 use crate::store::{Store, id_source};
 use backoff::Backoff;
 
-/// Leads whenever this manager is elected; ends with Raft.
+/// Runs the leader loops whenever this manager is the leader. Returns when Raft stops.
 pub async fn run(store: Arc<Store>, nodes: Arc<NodeWatch>) {
     let mut leadership = store.leadership();
     loop {
@@ -58,7 +60,7 @@ async fn lead(store: &Store, nodes: &NodeWatch) {
     tokio::join!(decide::run(store), nodes.run(store), managers::run(store), rotation::run(store), level::run(store));
 }
 
-/// Makes the cluster, in the first term of all.
+/// Creates the cluster object if it does not exist yet, which happens in the very first term.
 async fn bootstrap(store: &Store) {
     let mut backoff = Backoff::default();
     while store.snapshot().cluster.is_none() {
@@ -72,7 +74,7 @@ async fn bootstrap(store: &Store) {
 async fn propose_bootstrap(store: &Store) -> Result<(), Error> {
     let bridge = NetworkId::from_random(id_source()?.draw());
     let bootstrap = Command::Bootstrap { cluster: store.cluster(), bridge };
-    // It is the only manager.
+    // This is the only manager, so its feature level is the cluster's.
     let level = Some(store.level()).filter(|level| *level > 0).map(|level| Command::SetLevel { level });
     store.propose([bootstrap].into_iter().chain(level).collect()).await.map(|_| ())
 }

@@ -1,4 +1,5 @@
-//! Which nodes are heard of: deadlines in memory, their outcome in the state.
+//! Tracks node heartbeats. Deadlines are kept in memory, and the resulting node states are written to the cluster
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,8 @@ use crate::orchestrator::lost::{self, Reason, Wait};
 use crate::state::{Command, Entry, State, apply};
 use crate::store::{self, Store};
 
-/// Who is heard of, and what becomes of tasks on nodes that are not; filled by the dispatcher, read by the leader.
+/// Tracks node heartbeats and decides when to orphan the tasks of down nodes. The dispatcher records heartbeats, and
+/// the leader acts on them.
 pub struct NodeWatch {
     start: Instant,
     watched: Mutex<Watched>,
@@ -26,17 +28,17 @@ pub struct NodeWatch {
 #[derive(Default)]
 struct Watched {
     liveness: Liveness,
-    /// As the state had them at the last look.
+    /// The nodes as of the last check.
     nodes: OrdMap<NodeId, Node>,
-    /// One of these is down.
+    /// Whether any node in `nodes` is down.
     any_down: bool,
-    /// Heard of since the last look, though they are not ready.
+    /// Nodes that sent a heartbeat but are not marked ready yet.
     heard: BTreeSet<NodeId>,
-    /// Missed their deadline since the last look.
+    /// Nodes that missed their deadline but are not marked down yet.
     down: BTreeSet<NodeId>,
-    /// When a task on a node that is down may be given up next.
+    /// The next time at which a task on a down node may be orphaned.
     gives_up: Option<Duration>,
-    /// Their tasks were given up at the last look, which may not be in the state yet.
+    /// Nodes whose tasks the last check decided to orphan. That decision may not be in the state yet.
     given_up: BTreeSet<NodeId>,
 }
 
@@ -47,7 +49,7 @@ impl Default for NodeWatch {
 }
 
 impl NodeWatch {
-    /// A node's session has begun, or it has said something.
+    /// Records that a node has opened a session or sent a message.
     pub fn heard(&self, node: NodeId) {
         let mut watched = self.watched();
         liveness::step(&mut watched.liveness, Event::Heard(node), self.start.elapsed());
@@ -62,7 +64,7 @@ impl NodeWatch {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks nodes for one term; every deadline begins afresh.
+    /// Marks nodes as ready or down for one leader term. All deadlines restart at the beginning of the term.
     pub(super) async fn run(&self, store: &Store) {
         self.begin(&store.snapshot(), store::now());
         let mut changes = store.watch();
@@ -88,7 +90,7 @@ impl NodeWatch {
         }
     }
 
-    /// Forgets the term before, but not that its leader may have given longer leases.
+    /// Resets the tracker for a new term, but allows for longer leases that the previous leader may have granted.
     fn begin(&self, state: &State, wall: Timestamp) {
         let heard = std::mem::take(&mut *self.watched()).heard;
         if let Some(cluster) = &state.cluster {
@@ -99,7 +101,7 @@ impl NodeWatch {
         }
     }
 
-    /// Gives nodes that have missed their deadline all of their time again: the disk that was full may have kept them from being heard, too.
+    /// Restarts the deadlines of nodes that missed them, because a full disk may also have blocked their heartbeats.
     fn forgive(&self) {
         let now = self.start.elapsed();
         let mut watched = self.watched();
@@ -117,7 +119,8 @@ impl NodeWatch {
         store.propose(commands).await.map(|_| ())
     }
 
-    /// What the state says otherwise than the deadlines. Those that could not be proposed are found again.
+    /// Returns the commands that bring node states in line with the deadlines and orphan lost tasks. If proposing them
+    /// fails, the next call returns them again.
     fn marks(&self, state: &State) -> Vec<Command> {
         let now = self.start.elapsed();
         let mut watched = self.watched();
@@ -146,11 +149,12 @@ impl NodeWatch {
             (watched.gives_up, watched.given_up) = Default::default();
             return commands;
         }
-        // Others take over in the same entry. What the state refuses, it refuses when that is proposed.
+        // Orphan tasks in the same log entry, so that they are rescheduled promptly. An error here is ignored because
+        // the real proposal returns it too.
         let mut draft = state.clone();
         let _ = apply(&mut draft, &Entry::new(Timestamp::NEVER, commands.clone()));
         let lost = lost::give_up(&draft, &watched.liveness, now);
-        // A machine may go while its daemon stands still.
+        // Check again soon, because a machine with a hung daemon may then fail completely.
         let left =
             |wait: &Wait| if wait.reason == Reason::Standstill { wait.left.min(standstill::AGAIN) } else { wait.left };
         watched.gives_up = lost.waiting.values().map(|wait| now + left(wait)).min();
@@ -159,13 +163,13 @@ impl NodeWatch {
         commands
     }
 
-    /// Whether what must not run twice may run on a node that has just been heard of. Another one may be about to take over: a leader
-    /// that stood still gives up nodes whose heartbeats it has not read yet.
+    /// Returns whether a node that just sent a heartbeat may run singleton tasks. Its tasks may be about to move: a
+    /// leader that was stalled orphans the tasks of nodes whose heartbeats it has not read yet.
     pub fn may_have_lease(&self, node: NodeId) -> bool {
         !self.watched().given_up.contains(&node)
     }
 
-    /// Why tasks on nodes that are down are not given up yet; only the leader knows.
+    /// Returns why each task on a down node has not been orphaned yet. Only the leader has this information.
     pub fn waiting(&self, state: &State) -> BTreeMap<TaskId, Wait> {
         let watched = self.watched();
         lost::give_up(state, &watched.liveness, self.start.elapsed()).waiting
@@ -177,14 +181,14 @@ impl NodeWatch {
             watched.liveness.next().into_iter().chain(watched.gives_up).min()
         };
         match next {
-            // A little later, so that the deadline has passed for certain.
+            // Add a millisecond to be sure that the deadline has passed.
             Some(at) => tokio::time::sleep(at.saturating_sub(self.start.elapsed()) + Duration::from_millis(1)).await,
             None => std::future::pending().await,
         }
     }
 }
 
-/// The node whose task a command gives up.
+/// Returns the node of the task that `command` orphans.
 fn node_of(state: &State, command: &Command) -> Option<NodeId> {
     match command {
         Command::OrphanTask { task, .. } => state.tasks.get(task)?.node,
@@ -209,7 +213,7 @@ mod tests {
         mark(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         watch.heard(node);
         assert_eq!(watch.marks(&state), []);
-        // As if an hour had passed.
+        // Simulate that an hour has passed.
         watch.start -= Duration::from_secs(3600);
         let down = vec![Command::SetNodeState { node, state: NodeState::Down }];
         assert_eq!(watch.marks(&state), down);
@@ -253,7 +257,7 @@ mod tests {
             watch.marks(&world.state);
             watch.waiting(&world.state)[&task.id].left
         };
-        // Its clock may be another one.
+        // The new leader's clock may be off by a day.
         assert!(wait(world.now) > seconds(60) && wait(world.now.plus(day)) > seconds(60));
         assert!(wait(world.now.plus(3 * day)) < seconds(30), "it waits for ever as long as once");
     }

@@ -1,5 +1,7 @@
-//! What is to be done now: orchestrators, allocator and scheduler in turn on a draft of the state, until none has anything to
-//! add, so that a whole `up` rides in one entry. Pure.
+//! Computes the leader's next commands. Pure.
+//!
+//! The orchestrators, the allocator and the scheduler run in turn on a draft of the state until none produces more
+//! commands. A whole `up` therefore fits into one log entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,38 +13,42 @@ use crate::scope::Scope;
 use crate::state::{Command, Entry, IdSource, Refusal, State, apply};
 use crate::{allocator, scheduler};
 
-/// Most rounds: new tasks want networks, networks leases, leases let tasks be assigned. What is left waits for the next plan.
+/// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
+/// scheduling needs both. Remaining work goes into the next plan.
 const ROUNDS: usize = 8;
-/// About so many tasks are made or changed in one entry at first: others get their turn, and an entry may only be so long.
+/// The initial soft limit on commands per log entry. It bounds the entry's size and lets other proposals through.
 const COMMANDS: usize = 4096;
-/// So far a clock may part from one that nobody sets between two plans, and by a hundredth of the time: more is a jump.
+/// How far the wall clock may drift from the monotonic clock between two plans, in addition to 1% of the elapsed time.
+/// A larger difference counts as a clock jump.
 const APART: Duration = Duration::from_secs(1);
 
-/// A plan, and what the cores have got wrong in it.
+/// A plan, and any error that occurred while applying it to the draft state.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// To be proposed in one entry.
+    /// The commands to propose as one log entry.
     pub plan: Plan,
-    /// Commands of one core that its own draft refused: its error, never a person's.
+    /// The error if the draft state rejected a reconciler's commands. This is always a bug in the reconciler, never a
+    /// user error.
     pub refused: Option<Refusal>,
 }
 
-/// What a leader has still to look at. It plans for what has changed since it looked last, and begins with everything.
+/// The objects that the leader still has to reconcile. It starts with all objects, and then holds those that changed
+/// since the previous plan.
 #[derive(Debug, Clone)]
 pub struct Agenda {
-    /// The state that was planned on last.
+    /// The state that the previous plan was based on.
     seen: State,
-    /// Not looked at yet, or planned for in vain.
+    /// Objects that have not been reconciled yet, or whose plan was not committed.
     due: Scope,
-    /// What is still due when the last plan has been taken.
+    /// Objects that remain dirty after the previous plan is committed.
     rest: Scope,
-    /// When to look at services though nothing changes.
+    /// The time at which to reconcile each service even if nothing changes.
     wakes: BTreeMap<ServiceId, Timestamp>,
-    /// What the clock that stamps entries, and one that nobody sets, have said last.
+    /// The previous readings of the wall clock and the monotonic clock.
     told: Option<(Timestamp, Duration)>,
-    /// Since when the first has gone as evenly as the other.
+    /// The time since which the wall clock has not jumped.
     since: Timestamp,
-    /// About so many commands ride in one entry.
+    /// The current soft limit on commands per log entry.
     most: usize,
 }
 
@@ -55,8 +61,10 @@ impl Default for Agenda {
 }
 
 impl Agenda {
-    /// What time it is, and how much has passed by a clock that nobody sets. When the first is found to have been set, as when a leader
-    /// begins, all that waits for a time is looked at, and rollouts watch their tasks anew: nobody is to take a day for a second.
+    /// Records the wall clock time `now` and the monotonic time `steady`.
+    ///
+    /// On the first call, and whenever the wall clock has jumped, all objects are marked dirty and rolling updates
+    /// restart their timers. A clock jump therefore cannot shorten or extend a monitoring period.
     pub fn tell_time(&mut self, now: Timestamp, steady: Duration) {
         let told = self.told.replace((now, steady));
         let is_even = told.is_some_and(|(then, before)| {
@@ -70,12 +78,12 @@ impl Agenda {
         }
     }
 
-    /// Everything is due.
+    /// Marks all objects as dirty.
     pub(crate) fn start_over(&mut self) {
         self.due = Scope::everything();
     }
 
-    /// What is to be done now for what is due. It stays due until the plan was [`taken`](Self::taken).
+    /// Computes a plan for the dirty objects. They stay dirty until [`taken`](Self::taken) is called.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> Outcome {
         self.due.follow(&self.seen, state);
         self.seen = state.clone();
@@ -93,23 +101,25 @@ impl Agenda {
         outcome
     }
 
-    /// The last plan is in the state, or had nothing to add: what follows from it will be seen there. Whether anything is still due.
+    /// Records that the previous plan was committed or empty, and returns whether any objects are still dirty.
+    /// Follow-up work is detected from the resulting state change.
     pub fn taken(&mut self) -> bool {
         self.due = std::mem::take(&mut self.rest);
         self.most = COMMANDS;
         !self.due.is_empty()
     }
 
-    /// The last plan was too long for an entry: the next one is shorter. Whether it can be.
+    /// Halves the command limit after a plan was too large for one log entry. Returns `false` if the limit was already
+    /// at its minimum.
     pub fn shorten(&mut self) -> bool {
         let shorter = self.most / 2;
-        // One is the least that gets anything done.
+        // The limit must be at least one to make progress.
         self.most = shorter.max(1);
         shorter > 0
     }
 }
 
-/// What is to be done now for everything there is, and when to look again.
+/// Computes a plan for all objects, including the time of the next deadline.
 pub fn plan(state: &State, now: Timestamp, ids: &mut IdSource) -> Outcome {
     look(state, &Scope::everything(), Terms::default(), now, ids)
 }
@@ -142,7 +152,8 @@ fn look(state: &State, scope: &Scope, terms: Terms, now: Timestamp, ids: &mut Id
 }
 
 impl Outcome {
-    /// Versions seen in the draft are newer than any in the state; in the entry they are its own, which is never stale.
+    /// Applies `commands` to the draft and adds them to the plan. Object versions from the draft are newer than any in
+    /// the real state. They count as versions of the entry itself, so they are never stale.
     fn take(&mut self, draft: &mut State, now: Timestamp, commands: Vec<Command>) {
         if commands.is_empty() {
             return;

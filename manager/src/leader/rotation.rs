@@ -1,4 +1,4 @@
-//! The end of a rotation of the CA: when every node has a certificate of the next one, the one before is trusted no more.
+//! Finishes a CA rotation. Once every node has a certificate from the new CA, the old CA is no longer trusted.
 
 use super::backoff::Backoff;
 use crate::ca;
@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::state::{Command, State};
 use crate::store::Store;
 
-/// Whether a rotation goes on that no node is missing in.
+/// Returns whether a rotation is in progress and every member node has a certificate from the new CA.
 fn is_done(state: &State) -> Result<bool, Error> {
     let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref());
     let Some(identity) = identity.filter(|identity| identity.next.is_some()) else { return Ok(false) };
@@ -15,7 +15,7 @@ fn is_done(state: &State) -> Result<bool, Error> {
     Ok(nodes.all(|node| node.description.authority == authority))
 }
 
-/// Ends rotations, for one term.
+/// Finishes CA rotations as they become complete. Runs for one leader term.
 pub async fn run(store: &Store) {
     let mut changes = store.watch();
     let mut backoff = Backoff::default();

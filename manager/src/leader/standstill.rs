@@ -1,5 +1,6 @@
-//! Managers whose daemon stands still. Their kernel takes connections at the daemon's port, which that of a daemon that has ended refuses
-//! and a machine that is gone or cut off leaves unanswered.
+//! Detects managers whose daemon is hung, with a TCP probe to the daemon's port. The kernel still accepts connections
+//! for a hung daemon. It refuses them if the daemon has exited, and a dead or partitioned machine does not respond at
+//! all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -13,24 +14,26 @@ use tokio::net::TcpStream;
 use crate::orchestrator::lost::minds_a_standstill;
 use crate::store::Store;
 
-/// How long a kernel may take to answer; tasks of a manager whose machine is gone move so much later.
+/// Timeout for the probe's TCP connection. Rescheduling the tasks of a dead manager is delayed by this long.
 const ANSWER: Duration = Duration::from_millis(300);
-/// How long what was found holds, and how often the other kernel is asked whether it is still there.
+/// How long a probe result stays valid. Also the TCP keepalive interval.
 pub const AGAIN: Duration = Duration::from_secs(1);
-/// So many of these questions it may leave unanswered.
+/// The number of unanswered TCP keepalive probes after which the connection fails.
 const UNANSWERED: u32 = 3;
 
-/// Who was tried last, and when.
+/// The managers that were probed last, and the connections to those that are hung.
 #[derive(Default)]
 pub struct Knocks {
     tried: BTreeMap<NodeId, SocketAddr>,
     at: Option<Instant>,
-    /// Connections are kept: the queue of a port where nobody accepts is soon full of other nodes'.
+    /// Connections stay open, because other nodes soon fill the listen backlog of a hung daemon and a new connection
+    /// would fail.
     open: BTreeMap<NodeId, TcpStream>,
 }
 
 impl Knocks {
-    /// Those that stand still; `None` while the last answer holds.
+    /// Probes the suspected managers and returns those that are hung. Returns `None` while the previous result is still
+    /// valid.
     pub async fn knock(&mut self, store: &Store) -> Option<BTreeSet<NodeId>> {
         let suspects = self.suspects(store);
         if suspects == self.tried && self.at.is_some_and(|at| at.elapsed() < AGAIN) {
@@ -45,7 +48,8 @@ impl Knocks {
         Some(self.open.keys().copied().collect())
     }
 
-    /// Managers whose tasks could move, and that Raft does not hear; or does again, while their agents have yet to find the leader.
+    /// Returns the managers to probe: those with tasks that could be rescheduled and that Raft cannot reach. A
+    /// previously hung manager stays included until its agent reconnects to the leader.
     fn suspects(&self, store: &Store) -> BTreeMap<NodeId, SocketAddr> {
         let state = store.snapshot();
         let is_down = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Down);
@@ -56,7 +60,7 @@ impl Knocks {
     }
 }
 
-/// A connection that ends when the other machine goes (`SO_KEEPALIVE` of tcp(7)).
+/// Opens a connection that fails when the remote machine goes down (`SO_KEEPALIVE` in tcp(7)).
 async fn connect(address: SocketAddr) -> Option<TcpStream> {
     let stream = tokio::time::timeout(ANSWER, TcpStream::connect(address)).await.ok()?.ok()?;
     sockopt::set_tcp_keepidle(&stream, AGAIN).ok()?;
@@ -66,7 +70,8 @@ async fn connect(address: SocketAddr) -> Option<TcpStream> {
     Some(stream)
 }
 
-/// A daemon says nothing to who has not greeted it.
+/// Returns whether the connection is still open. A daemon sends nothing before the client's handshake, so any read
+/// result means that the connection was closed.
 fn is_open(stream: &TcpStream) -> bool {
     stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }

@@ -14,7 +14,7 @@ use crate::store::{id_source, now};
 use crate::worker_input::{Account, Join, assign_id, validate_address, validate_move};
 use crate::{ca, external};
 
-/// The certificate to issue, and the change that goes with it.
+/// The certificate to issue, and the state change that accompanies it.
 struct Grant {
     node: NodeId,
     role: NodeRole,
@@ -37,7 +37,7 @@ impl MembershipApi {
         let wanted = ca::Request { node, role, cluster, public_key: &request.public_key, validity };
         let issued = external::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
         let issued = issued.map_err(|error| to_status(&error))?;
-        // Only now, so that a failure of an external CA leaves no node behind.
+        // Change the state only after issuing, so that a failure of an external CA leaves no node behind.
         if let Some(change) = change {
             self.change(change).await?;
         }
@@ -59,7 +59,7 @@ impl MembershipApi {
     /// Creates a node with a random id. `request.node` is ignored.
     fn join(&self, role: NodeRole, request: &IssueRequest, key: Vec<u8>) -> Result<Grant, Status> {
         if role == NodeRole::Worker && self.throttle.try_spend(Account::Joins, 0).is_err() {
-            // The gate and the joining node retry on this code.
+            // The middleware and the joining node retry on this code.
             return Err(Status::unavailable("too many nodes are joining at once: try again"));
         }
         let availability = api::types::Availability::try_from(request.availability).map(Availability::from);
@@ -97,7 +97,8 @@ impl MembershipApi {
         Ok(Grant { node, role, change })
     }
 
-    /// Renews an expired certificate. The node proves its key instead of showing a certificate, and changes nothing.
+    /// Renews an expired certificate. The node proves possession of its key instead of presenting a certificate. The
+    /// state is not changed.
     fn renew_expired(&self, request: &IssueRequest, key: &[u8]) -> Result<Grant, Status> {
         let node = named(request)?;
         let is_signed = is_signed_by(&request.certificate_request, &request.public_key);
@@ -120,7 +121,7 @@ fn named(request: &IssueRequest) -> Result<NodeId, Status> {
 }
 
 fn role_of(identity: &ClusterIdentity, secret: &[u8]) -> Result<NodeRole, Status> {
-    // Of digests, so that the time it takes says nothing of the secret.
+    // Compare digests, so that timing reveals nothing about the secret.
     let hash = |secret: &[u8]| digest(&SHA256, secret).as_ref().to_vec();
     let is = |role| hash(identity.secret(role).reveal()) == hash(secret);
     match (is(NodeRole::Manager), is(NodeRole::Worker)) {

@@ -13,7 +13,7 @@ use crate::store::now;
 impl MembershipApi {
     pub(super) async fn import_projects(&self, node: NodeId, request: ImportRequest) -> Result<(), Status> {
         let projects = Projects::try_from(request.projects.unwrap_or_default())?;
-        // Reviews run one at a time and off the runtime, so that requests cannot take the leader's CPUs.
+        // Reviews run one at a time on a blocking thread, so that requests cannot exhaust the leader's CPUs.
         let turn = self.import_turn.clone().lock_owned().await;
         let state = self.store.snapshot();
         let reviewed = tokio::task::spawn_blocking(move || {

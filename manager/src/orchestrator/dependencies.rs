@@ -1,4 +1,4 @@
-//! `depends_on`: when a service's containers may start, and when a removed service's may end.
+//! Evaluates `depends_on`: when a service's containers may start, and when those of a removed service may stop.
 
 use model::{
     ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, RestartCondition, Service, Task, TaskState,
@@ -8,26 +8,28 @@ use model::{
 use super::task::next_try;
 use crate::state::State;
 
-/// Whether a service may start.
+/// The status of a service's dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may.
+    /// All dependencies are met, so the service may start.
     Met,
-    /// Not yet; for what it waits.
+    /// A dependency is not met yet. The string describes it.
     Waiting(String),
-    /// What it waits for will not happen by itself.
+    /// A dependency will not be met without user intervention. The string gives the reason.
     Hopeless(String),
 }
 
 impl Verdict {
-    /// Whether the service may start.
+    /// Returns whether the service may start.
     pub fn is_met(&self) -> bool {
         *self == Self::Met
     }
 }
 
-/// Whether tasks of a service may start now. Where tasks give way one by one that is asked once for each version of the service: once
-/// one may run, the others follow, and those that take over from them, however its dependencies fare.
+/// Returns whether the service's tasks may start now.
+///
+/// For a service with rolling updates, dependencies are checked only once per spec version. After one task has been
+/// allowed to run, the other tasks and their replacements start regardless of the dependencies.
 pub fn gate(state: &State, service: &Service) -> Verdict {
     let has_begun = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
     match service.spec.rolls() && state.tasks_of(service.id).any(has_begun) {
@@ -36,7 +38,7 @@ pub fn gate(state: &State, service: &Service) -> Verdict {
     }
 }
 
-/// Judges all dependencies of a service. One that is not declared (`up --no-deps`) does not count.
+/// Evaluates all dependencies of a service. Dependencies that are not deployed (`up --no-deps`) are ignored.
 pub fn verdict(state: &State, service: &Service) -> Verdict {
     let Some(member) = &service.spec.stack else { return Verdict::Met };
     let mut verdict = Verdict::Met;
@@ -58,7 +60,7 @@ fn judge(state: &State, service: &Service, other: &Service, dependency: &Depende
     let current = |task: &&Task| {
         task.is_live() && task.spec_version == other.spec_version && slots.is_none_or(|slots| task.slot <= slots)
     };
-    // Where every node has one, one is enough to be known of.
+    // For a global service, one task is enough.
     let wanted = slots.unwrap_or(1) as usize;
     let tasks: Vec<&Task> = state.tasks_of(other.id).filter(current).collect();
     let mut verdict = Verdict::Met;
@@ -83,7 +85,8 @@ fn judge(state: &State, service: &Service, other: &Service, dependency: &Depende
     given_up(service, other, dependency.condition).map_or(verdict, Verdict::Hopeless)
 }
 
-/// Whether a migration has failed and is run again without end: no update of the service waits for that.
+/// Returns whether a dependency that must complete, such as a migration, has failed and restarts indefinitely. An
+/// update of `service` does not wait for such a task.
 fn is_in_vain(service: &Service, task: &Task, condition: DependencyCondition) -> bool {
     let restarts = task.status.container.as_ref().map_or(0, |container| container.restart_count);
     let is_endless = restarts > 0 && task.spec.container.restart.is_endless(restarts);
@@ -91,8 +94,11 @@ fn is_in_vain(service: &Service, task: &Task, condition: DependencyCondition) ->
     updates && is_endless && condition == DependencyCondition::ServiceCompletedSuccessfully
 }
 
-/// Why the version will not come that an update of the service waits for: the update of the other one, begun with it or since, has failed.
-/// What its tasks do now is not what is asked for. Who goes on whatever fails takes them all the same, but nothing stands in for a migration.
+/// Returns why an update of `service` cannot proceed if the update of its dependency, started at the same time or
+/// later, was paused or rolled back. The dependency's tasks then run the wrong version.
+///
+/// With `failure_action: continue` the service accepts those tasks, unless the dependency must complete successfully,
+/// as a migration does.
 fn given_up(service: &Service, other: &Service, condition: DependencyCondition) -> Option<String> {
     let is_regardless = service.spec.update.is_some_and(|update| update.failure_action == FailureAction::Continue);
     if is_regardless && condition != DependencyCondition::ServiceCompletedSuccessfully {
@@ -124,7 +130,7 @@ fn judge_task(service: &Service, task: &Task, condition: DependencyCondition) ->
         return Verdict::Hopeless(format!("{key} was refused by its node: {}", reason()));
     }
     let ended = task.status.state.is_terminal();
-    // It has been there, and another one takes over.
+    // The task did start, and it is about to be replaced.
     if task.status.state == TaskState::Failed && next_try(service, task).is_some() {
         return match condition {
             DependencyCondition::ServiceStarted => Verdict::Met,
@@ -132,7 +138,7 @@ fn judge_task(service: &Service, task: &Task, condition: DependencyCondition) ->
         };
     }
     let never_ran = container.is_some_and(|container| !container.started_at.is_set());
-    // What was on a node that is gone says nothing of the container that takes over.
+    // The status of an orphaned task does not predict that of its replacement.
     if task.status.state == TaskState::Orphaned && (never_ran || container.is_none() || !is_started(condition)) {
         return match task.spec.container.restart.condition {
             RestartCondition::No => Verdict::Hopeless(format!("{key} was on a node that is gone")),
@@ -140,7 +146,7 @@ fn judge_task(service: &Service, task: &Task, condition: DependencyCondition) ->
         };
     }
     match condition {
-        // Its start has failed: it never ran, or a hook after it has failed.
+        // The start failed: the container never ran, or a post-start hook failed.
         DependencyCondition::ServiceStarted
             if task.status.state == TaskState::Failed && (never_ran || task.status.error.is_some()) =>
         {
@@ -153,7 +159,7 @@ fn judge_task(service: &Service, task: &Task, condition: DependencyCondition) ->
             _ if task.status.state < TaskState::Running => waiting("start"),
             Some(Health::Healthy) => Verdict::Met,
             Some(Health::Unhealthy) => Verdict::Hopeless(format!("{key} is unhealthy")),
-            // Between two runs nobody checks it.
+            // Health checks do not run between restarts.
             Some(Health::None) if container.is_some_and(|container| container.phase != ContainerPhase::Running) => {
                 waiting("start")
             }
@@ -172,7 +178,7 @@ fn is_started(condition: DependencyCondition) -> bool {
     condition == DependencyCondition::ServiceStarted
 }
 
-/// Whether a service that is being removed may end: dependents that are removed with it go first.
+/// Returns whether a service that is being removed may stop. Dependents that are also being removed must stop first.
 pub fn dependents_are_gone(state: &State, service: &Service) -> bool {
     let Some(member) = &service.spec.stack else { return true };
     let key = service.spec.key();

@@ -1,4 +1,5 @@
-//! Services as Compose has them: each place has one task, and the next one comes when nothing is left of the one before it.
+//! Reconciles Compose-style services. Each slot has one task, and a replacement is created only after the old task is
+//! completely removed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Jobs: tasks that end. A new spec is a new iteration, of which nothing is done yet.
+//! Reconciles jobs, whose tasks run to completion. A new spec starts a new iteration with no completed tasks.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use super::wanted::Wanted;
 use super::{Plan, dependencies};
 use crate::state::{IdSource, State};
 
-/// Reconciles one service.
+/// Reconciles one job.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let wanted = Wanted::of(state, service);
     let may_end = !service.removing || dependencies::dependents_are_gone(state, service);
     let mut current: BTreeMap<Place, &Task> = BTreeMap::new();
     for task in state.tasks_of(service.id) {
         let done = task.status.state == TaskState::Complete;
-        // What is done stays done, wherever it was.
+        // Keep a completed task of a global job, even if its node is no longer eligible.
         let stays = done && !service.removing && task.bound.is_some();
         if !(stays || wanted.keeps(task.place())) {
             let goes = task.desired < TaskState::Remove && may_end;
@@ -44,7 +44,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     }
 }
 
-/// How many tasks of a job's present iteration have succeeded.
+/// Returns how many tasks of the job's current iteration have succeeded.
 pub fn completed(state: &State, service: &Service) -> usize {
     let done = |task: &&Task| task.spec_version == service.spec_version && task.status.state == TaskState::Complete;
     state.tasks_of(service.id).filter(done).count()

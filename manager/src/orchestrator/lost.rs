@@ -1,5 +1,9 @@
-//! Tasks of nodes that are down: they are given up, so that others take their place. Mostly at once; not while they may still run and
-//! must not run twice, nor when so many nodes are gone that it is rather the network, nor while only a daemon stands still.
+//! Orphans the tasks of down nodes, so that they can be replaced. This normally happens immediately, but is delayed in
+//! three cases:
+//!
+//! - A singleton task may still be running.
+//! - Most nodes were lost together, which suggests a network failure.
+//! - Only the node's daemon is hung.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -11,41 +15,40 @@ use model::{Node, NodeState, Task, TaskId, TaskState};
 use crate::liveness::{Liveness, lapse};
 use crate::state::{Command, State};
 
-/// When most nodes are gone at once, their tasks wait for them so many times as long as a node may be silent.
+/// How long tasks wait when most nodes are lost together, as a multiple of the heartbeat timeout.
 const PATIENCE: u32 = 6;
-/// How long containers that run are left to a daemon that stands still.
+/// How long running containers stay on a node whose daemon is hung.
 const STANDSTILL: Duration = Duration::from_secs(60);
 
-/// What becomes of tasks on nodes that are down.
+/// The decisions for the tasks on down nodes.
 #[derive(Debug, Default, PartialEq)]
 pub struct Lost {
-    /// Those that are given up now.
+    /// Commands for the tasks to orphan now.
     pub commands: Vec<Command>,
-    /// Those that are given up later, unless their nodes come back.
+    /// Tasks that will be orphaned later, unless their nodes come back.
     pub waiting: BTreeMap<TaskId, Wait>,
 }
 
-/// Why a task is not given up yet.
+/// A delay before a task is orphaned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
-    /// For how long.
     pub left: Duration,
-    /// Why.
     pub reason: Reason,
 }
 
-/// A reason to wait.
+/// The reason for not orphaning a task yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// It must not run twice, and may do so until its node has lost its lease.
+    /// The task is a singleton, and may keep running until its node's lease expires.
     Leased,
-    /// Its machine answers, so it is likely to run on: the daemon is stopped, or waits for its disk or its memory.
+    /// The machine responds, so the task is probably still running. The daemon is suspended, or blocked on disk or
+    /// memory.
     Standstill,
-    /// Most nodes are gone at once.
+    /// Most nodes were lost at the same time.
     Many {
-        /// So many.
+        /// The number of lost nodes.
         lost: usize,
-        /// Of so many.
+        /// The number of nodes considered.
         of: usize,
     },
 }
@@ -61,14 +64,15 @@ impl fmt::Display for Wait {
     }
 }
 
-/// Gives up what no longer can be told to end. With no other node there is nobody to take over: the containers may well run. `now` is of
-/// the clock of `liveness`.
+/// Decides which tasks on down nodes to orphan. Does nothing if no node is ready, because nothing could replace the
+/// tasks and their containers may still be running. `now` uses the same clock as `liveness`.
 pub fn give_up(state: &State, liveness: &Liveness, now: Duration) -> Lost {
     let mut lost = Lost::default();
     if !state.nodes.values().any(|node| node.state == NodeState::Ready) {
         return lost;
     }
-    // While a node is down this follows every change, and mostly that node has no task left.
+    // Compute this lazily. While a node is down, this function runs after every change, and usually that node has no
+    // tasks left.
     let many = LazyCell::new(|| many(state, liveness, now));
     for node in state.nodes.values().filter(|node| node.state == NodeState::Down) {
         let silence = liveness.silence(node.id, now);
@@ -91,15 +95,16 @@ pub fn give_up(state: &State, liveness: &Liveness, now: Duration) -> Lost {
     lost
 }
 
-/// Whether most nodes have just been lost. Nodes that vanish together are noticed one after the other: who has missed a heartbeat counts.
+/// Detects whether most nodes were just lost. Nodes that fail together are marked down one by one, so a node counts as
+/// lost as soon as it misses a heartbeat.
 fn many(state: &State, liveness: &Liveness, now: Duration) -> Option<Reason> {
     let (mut lost, mut of) = (0, 0);
     for node in state.nodes.values().filter(|node| node.state != NodeState::Unknown) {
         let silence = liveness.silence(node.id, now);
         let has_tasks = || state.tasks_on(node.id).any(|task| may_be_given_up(state, node, task));
-        // A new leader has not waited yet for those that are down.
+        // Down nodes always count, because a new leader has only just started measuring their silence.
         let is_lost = node.state == NodeState::Down || silence > liveness.patience() / 2;
-        // What went long ago has been given up.
+        // Ignore nodes that went down long ago, whose tasks are already orphaned.
         if node.state == NodeState::Ready || silence < PATIENCE * liveness.patience() && has_tasks() {
             of += 1;
             lost += usize::from(is_lost);
@@ -108,17 +113,18 @@ fn many(state: &State, liveness: &Liveness, now: Duration) -> Option<Reason> {
     (lost > 1 && 2 * lost > of).then_some(Reason::Many { lost, of })
 }
 
-/// Whether a task does what it is to do without its daemon: one with a lease is ended by its shim.
+/// Returns whether the task keeps working without its daemon. A task with a lease does not, because its shim stops it.
 fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fence.is_none()
 }
 
-/// Whether it makes a difference to any task of this node that its daemon only stands still.
+/// Returns whether the node has a task whose orphaning would be delayed if the node's daemon were only hung.
 pub fn minds_a_standstill(state: &State, node: &Node) -> bool {
     state.tasks_on(node.id).any(|task| needs_no_daemon(task) && may_be_given_up(state, node, task))
 }
 
-/// A task that is pinned to the node waits for it, unless it is to end anyway.
+/// Returns whether the task may be orphaned. A task that is pinned to the node waits for it, unless the task is being
+/// shut down anyway.
 fn may_be_given_up(state: &State, node: &Node, task: &Task) -> bool {
     let pinned = state.services.get(&task.service).is_some_and(|service| service.spec.placement.node == Some(node.id));
     !task.status.state.is_terminal() && (!pinned || task.desired > TaskState::Running)
@@ -132,7 +138,7 @@ mod tests {
     use crate::liveness::{Event, step};
     use crate::world::{World, node, replicas, service, stack};
 
-    /// `web` runs on the first of so many nodes, which is down.
+    /// Builds a cluster of `nodes` nodes in which `web` runs on the first node, and marks that node as down.
     fn down(nodes: u128, pinned: bool) -> World {
         let mut world = World::new(nodes);
         let mut web = service("web");
@@ -165,7 +171,7 @@ mod tests {
         let wait = give_up(&world.state, &liveness, soon).waiting[&world.task("web").id];
         assert_eq!(wait, Wait { left: soon, reason: Reason::Standstill });
         assert_eq!((given_up(&world, &liveness, soon), given_up(&world, &liveness, STANDSTILL)), (0, 1));
-        // What is to end waits for nobody.
+        // A task that is shutting down gets no grace period.
         assert!(!needs_no_daemon(&Task { desired: TaskState::Shutdown, ..world.task("web") }));
     }
 
@@ -188,8 +194,8 @@ mod tests {
         assert!(world.state.services.is_empty() && world.state.tasks.is_empty());
     }
 
-    /// One replica on each of five nodes, and what this leader has heard: of the first `lost` nothing since the beginning, of the others
-    /// just now.
+    /// Builds five nodes with one replica each. The first `lost` nodes last sent a heartbeat at time zero, and the
+    /// others at `now`.
     fn vanished(lost: u128, now: Duration) -> (World, Liveness) {
         let mut world = World::new(5);
         let mut web = ServiceSpec { mode: replicas(5), ..service("web") };
@@ -200,7 +206,7 @@ mod tests {
         for id in 1..=5 {
             step(&mut liveness, Event::Heard(node(id)), if id <= lost { Duration::ZERO } else { now });
         }
-        // The first one's deadline comes before the others'.
+        // The first node's deadline expires before the others'.
         world.take([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
         (world, liveness)
     }
@@ -244,7 +250,7 @@ mod tests {
         let after = |millis| give_up(&world.state, &liveness, Duration::from_millis(millis));
         assert_eq!((after(10_079).commands.len(), after(10_080).commands.len()), (0, 1));
         assert_eq!(after(5_000).waiting[&task.id].reason, Reason::Leased);
-        // The node is heard while that is on its way into the log: the task is the node's again.
+        // The node reconnects while the orphan command is being proposed, so it keeps the task.
         let orphan = after(10_080).commands;
         world.take([Command::SetNodeState { node: at, state: NodeState::Ready }]);
         world.take(orphan);

@@ -1,5 +1,7 @@
-//! `reconcile(state, now) -> commands`: from services to tasks. Total, and it comes to rest: what it returns, applied,
-//! leaves nothing to return but the next step of the same way (a deleted task's successor, a removed service's networks).
+//! The orchestrator, which turns services into tasks: `reconcile(state, now) -> commands`.
+//!
+//! It never fails and it converges. After its commands are applied, another call returns only follow-up steps, such as
+//! replacing a deleted task or deleting a removed service's networks.
 
 pub mod dependencies;
 mod inplace;
@@ -22,50 +24,52 @@ use model::{Service, ServiceId, Timestamp};
 use crate::scope::Scope;
 use crate::state::{Command, IdSource, State};
 
-/// What is to be done now, and when to look again if nothing changes before.
+/// The commands to propose now, and when to reconcile again if nothing changes first.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
     /// Commands for the log.
     pub commands: Vec<Command>,
     /// The nearest deadline.
     pub wake_at: Option<Timestamp>,
-    /// The nearest deadline of each service that was looked at.
+    /// The nearest deadline of each reconciled service.
     pub wakes: BTreeMap<ServiceId, Option<Timestamp>>,
-    /// What there was no room for.
+    /// Objects whose work did not fit into this plan.
     pub rest: Scope,
     terms: Terms,
 }
 
-/// What a plan keeps to.
+/// Limits that apply to one reconciliation.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Terms {
-    /// So many commands are enough for one entry; `None`: all of them.
+    /// Soft limit on the number of commands in one log entry, or `None` for no limit.
     pub most: Option<usize>,
-    /// Since when the clock that stamps entries has gone evenly: rollouts count no time from before.
+    /// The time since which the wall clock has not jumped. Rolling updates do not count time from before it.
     pub since: Timestamp,
 }
 
 impl Plan {
-    /// Notes a deadline.
+    /// Requests another reconciliation no later than `at`.
     fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Whether the next service, or the next place of one, is to wait for the next entry.
+    /// Returns whether the command limit is reached, so that remaining services and slots must wait for the next log
+    /// entry.
     fn is_full(&self) -> bool {
         self.terms.most.is_some_and(|most| self.commands.len() >= most)
     }
 }
 
-/// Compares services with their tasks: all of them.
+/// Reconciles all services with their tasks.
 pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource) -> Plan {
     reconcile_some(state, &Scope::everything(), Terms::default(), now, ids)
 }
 
-/// Compares those services that are in the scope, until there are about so many commands.
+/// Reconciles the services in `scope` until the command limit is reached.
 pub fn reconcile_some(state: &State, scope: &Scope, terms: Terms, now: Timestamp, ids: &mut IdSource) -> Plan {
     let mut plan = Plan { terms, ..Plan::default() };
-    // What has no room in this entry comes later: that is not to depend on ids, as where tasks go follows from it.
+    // Sort by name. The order decides which work is deferred to a later entry, and so where tasks are placed, which
+    // must not depend on random IDs.
     let mut services: Vec<&Service> = scope.services(state).collect();
     services.sort_by_key(|service| &service.spec.name);
     for service in services {
@@ -80,7 +84,7 @@ pub fn reconcile_some(state: &State, scope: &Scope, terms: Terms, now: Timestamp
             plan.wakes.insert(service.id, plan.wake_at);
             before.into_iter().for_each(|at| plan.wake(at));
         }
-        // It may have been cut short.
+        // The service may have been only partly reconciled.
         if plan.is_full() {
             plan.rest.add(service.id);
         }
@@ -95,22 +99,23 @@ pub fn reconcile_some(state: &State, scope: &Scope, terms: Terms, now: Timestamp
     plan
 }
 
-/// So far managers' clocks may be apart.
+/// The maximum expected clock skew between managers.
 const SKEW: Duration = Duration::from_secs(60);
 
-/// When so much time has passed since then. Of what a clock has stamped that was another one or was set since, nobody knows how long ago it
-/// was: that is counted from `since`.
+/// Returns the time `wait` after `then`. If `then` predates the last clock jump or is too far in the future, its real
+/// age is unknown. The wait is then counted from the time since which the clock has been stable.
 fn time_after(then: Timestamp, wait: Duration, now: Timestamp, since: Timestamp) -> Timestamp {
     let is_known = (since..=now.plus(SKEW)).contains(&then);
     (if is_known { then } else { since }).plus(wait)
 }
 
-/// First wait before a task that a node has refused is tried again, and Swarm's wait before one that has failed is.
+/// Initial delay before retrying a task that a node rejected. Also Swarm's default delay before replacing a failed
+/// task.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
-/// Longest such wait.
+/// Maximum delay before retrying a rejected task.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
-/// The wait after `tries` tries that failed before this one: doubled each time.
+/// Returns the retry delay after `tries` earlier failed attempts. The delay doubles with each attempt.
 fn retry_delay(tries: u32) -> Duration {
     RETRY_FIRST.saturating_mul(1 << tries.min(10)).min(RETRY_MAX)
 }

@@ -1,4 +1,4 @@
-//! What is history: tasks that have ended and are to be removed, services without tasks, a stack's objects that nothing uses.
+//! Garbage collection of terminated tasks, removed services without tasks, and stack objects that are no longer used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,11 @@ use super::Plan;
 use super::task::is_over;
 use crate::state::{Command, State};
 
-/// Removes a service's history, and the service when it is to go and nothing is left of it.
+/// Deletes a service's removed tasks and excess task history. Deletes the service itself once it is being removed and
+/// has no tasks.
 pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
     let delete = |task: &Task| Command::DeleteTask { task: task.id, seen: task.meta.version };
-    // Of what was shut down, each place keeps the newest, as many as the cluster's settings say.
+    // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
     let most = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
     let mut places: BTreeMap<Place, Vec<&Task>> = BTreeMap::new();
     let mut is_empty = true;
@@ -35,7 +36,7 @@ pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
     }
 }
 
-/// Networks, secrets and configs that something is made from.
+/// The networks, secrets and configs that services or tasks reference.
 #[derive(Default)]
 struct Used<'a> {
     networks: BTreeSet<&'a str>,
@@ -44,7 +45,8 @@ struct Used<'a> {
 }
 
 impl<'a> Used<'a> {
-    /// One without an id means what has the name now.
+    /// Adds the objects that a container references. A reference without an ID resolves to the object that currently
+    /// has that name.
     fn add(&mut self, state: &State, container: &ContainerSpec, network: &'a NetworkMode) {
         self.networks.extend(network.attachments().iter().map(|attachment| attachment.network.as_str()));
         let secrets = container.secrets.iter();
@@ -57,7 +59,7 @@ impl<'a> Used<'a> {
         self.configs.extend(configs.filter_map(|file| file.id.or_else(|| Some(state.config_named(&file.config)?.id))));
     }
 
-    /// Removes what is left over.
+    /// Returns commands that remove the unreferenced objects.
     fn others(&self, state: &State) -> Vec<Command> {
         let networks = state.networks.values().filter(|network| network.spec.stack.is_some());
         let networks = networks.filter(|network| !self.networks.contains(network.spec.name.as_str()));
@@ -72,18 +74,19 @@ impl<'a> Used<'a> {
     }
 }
 
-/// A stack makes its objects together with the services that use them, so one that nothing uses is left over; so is a secret or
-/// config without a name.
+/// Removes unreferenced networks, secrets and configs that belong to a stack, and unreferenced superseded secrets and
+/// configs. A stack creates its objects together with their services, so an unused one is a leftover.
 pub fn unused(state: &State, plan: &mut Plan) {
     let mut used = Used::default();
-    // What a service may go back to is kept too.
+    // Also keep the objects that a rollback would need.
     state.declared().for_each(|spec| used.add(state, &spec.container, &spec.network));
     for spec in state.released() {
         let secrets = spec.container.secrets.iter().filter_map(|file| state.secret_named(&file.secret));
         used.secrets.extend(secrets.map(|secret| secret.id));
         used.add_configs(state, &spec.container);
     }
-    // Tasks may be of what their services were before. There are many: they are looked at only where something may be left over.
+    // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
+    // unreferenced.
     if !used.others(state).is_empty() {
         state.tasks.values().for_each(|task| used.add(state, &task.spec.container, &task.spec.network));
         plan.commands.extend(used.others(state));

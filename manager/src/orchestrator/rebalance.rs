@@ -1,4 +1,5 @@
-//! Services whose tasks move to nodes that have less to do: one task of a service at a time, begun before the one that it replaces ends.
+//! Moves tasks to less loaded nodes. Each service moves one task at a time, and the new task starts before the old one
+//! stops.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +10,15 @@ use super::task::{create, new_task};
 use crate::scheduler::rebalance::next;
 use crate::state::{Command, IdSource, State};
 
-/// Tasks of all services together that move at a time.
+/// Maximum number of tasks that move concurrently, across all services.
 const MOST: usize = 4;
 
-/// Begins the next moves, and ends what has nothing left to move.
+/// Starts the next moves, and ends rebalancing for services that have nothing left to move.
 pub fn go_on(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let mut moving = state.rebalancing_services().filter(|service| is_moving(state, service)).count();
     for service in state.rebalancing_services().filter(|service| !service.removing && !is_busy(state, service)) {
-        // What is left gets its turn when one of them is done: to look for the next move of each takes its time.
+        // The remaining services wait for a move to finish. Stop early, because finding the next move of each is
+        // expensive.
         if moving >= MOST {
             break;
         }
@@ -36,13 +38,13 @@ pub fn go_on(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan)
     }
 }
 
-/// Whether one of its tasks is about to take over from another.
+/// Returns whether one of the service's tasks is being replaced.
 fn is_moving(state: &State, service: &Service) -> bool {
     let mut places = BTreeSet::new();
     state.tasks_of(service.id).filter(|task| task.is_live()).any(|task| !places.insert(task.place()))
 }
 
-/// Whether something else has to come to its end first.
+/// Returns whether the service must first finish an update, a move or the start of a task.
 fn is_busy(state: &State, service: &Service) -> bool {
     let is_updated = service.update.as_ref().is_some_and(|update| update.state.goes_on());
     let begins = |task: &model::Task| task.is_live() && task.node.is_some() && task.status.state < TaskState::Running;

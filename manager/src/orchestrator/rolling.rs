@@ -1,4 +1,4 @@
-//! Services as Swarm has them: tasks give way one after the other, and leave a history.
+//! Reconciles Swarm-style services, whose tasks are replaced by rolling updates and kept as task history.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use super::wanted::Wanted;
 use super::{Plan, dependencies};
 use crate::state::{Command, IdSource, State};
 
-/// One place of a service, and who is there.
+/// A service slot and the tasks that currently occupy it.
 pub struct Seat<'a> {
     pub place: Place,
-    /// The task that is as the service wants it.
+    /// The newest live task that matches the service's spec and placement.
     pub current: Option<&'a Task>,
-    /// That one does not do what is asked of it.
+    /// Whether `current` has failed.
     pub is_down: bool,
-    /// Live ones that are to give way to it.
+    /// The other live tasks, which `current` is to replace.
     pub old: Vec<&'a Task>,
-    /// One that has been told to end has not done so yet.
+    /// Whether a task in this slot is still shutting down.
     pub ends: bool,
 }
 
 impl Seat<'_> {
-    /// Whether it waits for its turn in an update.
+    /// Returns whether the slot still runs an old spec version and is waiting for its turn in an update.
     pub fn is_behind(&self, service: &Service) -> bool {
         self.current.is_none() && self.old.iter().any(|task| task.spec_version != service.spec_version)
     }
@@ -42,7 +42,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         } else if wanted.has(task.place()) {
             places.entry(task.place()).or_default().push(task);
         }
-        // What else there is stays as it is until its node is there again.
+        // Tasks on paused or down nodes stay unchanged until their node is available again.
     }
     if service.removing {
         return;
@@ -51,7 +51,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let verdict = dependencies::gate(state, service);
     let mut allowed = match update::decide(service, &seats, &verdict, now, plan) {
         Some(allowed) => allowed,
-        // The service itself is about to change.
+        // The service is about to be rolled back.
         None => return,
     };
     let mut hand = Hand { state, service, may_start: verdict.is_met(), now, ids, plan };
@@ -72,7 +72,8 @@ fn seat<'a>(state: &State, service: &Service, place: Place, tasks: &[&'a Task]) 
     Seat { place, current, is_down, old, ends: tasks.iter().any(|task| !task.is_live() && !is_over(task)) }
 }
 
-/// Whether two containers of one place cannot even be there together, one of them at rest, or must not.
+/// Returns whether two containers of one slot cannot or must not exist together, even if one is stopped. This applies
+/// to singletons, fixed container names and static addresses.
 fn is_exclusive(service: &Service) -> bool {
     let is_fixed = |a: &model::AttachmentSpec| a.ipv4_address.is_some() || a.ipv6_address.is_some();
     service.spec.singleton
@@ -80,7 +81,7 @@ fn is_exclusive(service: &Service) -> bool {
         || service.spec.network.attachments().iter().any(is_fixed)
 }
 
-/// In which order tasks give way now.
+/// Returns the order (start-first or stop-first) of the current update or rollback.
 pub fn order(service: &Service) -> UpdateOrder {
     update::config(service).order
 }
@@ -88,7 +89,7 @@ pub fn order(service: &Service) -> UpdateOrder {
 struct Hand<'a, 'b> {
     state: &'a State,
     service: &'a Service,
-    /// What it depends on is as it must be.
+    /// Whether the service's dependencies are met.
     may_start: bool,
     now: Timestamp,
     ids: &'b mut IdSource,
@@ -99,14 +100,14 @@ impl Hand<'_, '_> {
     fn see_to(&mut self, seat: &Seat<'_>, allowed: &mut Allowed) {
         match (seat.current, seat.old.as_slice()) {
             (None, []) => self.fill(seat),
-            // One of those that an update left half way is enough.
+            // An interrupted update left several old tasks. Keep one, preferably one that is serving.
             (None, [_, _, ..]) => {
                 let best = seat.old.iter().position(|task| task.status.serves()).unwrap_or(0);
                 let others = seat.old.iter().enumerate().filter(|(index, _)| *index != best);
                 self.plan.commands.extend(others.map(|(_, task)| shut_down(task)));
             }
             (None, [old]) if seat.is_behind(self.service) && !allowed.take() => {
-                // What fails while it waits for its turn is tried again as it is.
+                // The slot waits for its turn in the update. Until then, only an orphaned task is shut down.
                 if old.status.state == TaskState::Orphaned {
                     self.plan.commands.push(shut_down(old));
                 }
@@ -124,12 +125,13 @@ impl Hand<'_, '_> {
         self.create(seat.place, if self.awaits_end(seat) { TaskState::Ready } else { TaskState::Running });
     }
 
-    /// Whether nothing may begin yet, as one that was told to end before has not done so.
+    /// Returns whether a new task must wait to start, because the order is stop-first and an old task is still shutting
+    /// down.
     fn awaits_end(&self, seat: &Seat<'_>) -> bool {
         seat.ends && order(self.service) == UpdateOrder::StopFirst
     }
 
-    /// The first step of giving way.
+    /// Takes the first step of replacing `old`.
     fn begin(&mut self, seat: &Seat<'_>, old: &Task) {
         if is_over(old) || self.may_start && is_exclusive(self.service) {
             self.plan.commands.push(shut_down(old));
@@ -139,7 +141,8 @@ impl Hand<'_, '_> {
         }
     }
 
-    /// Whether the next one is to serve before this one ends. A task that only moves is never missed.
+    /// Returns whether the replacement must be serving before `old` stops. A task that only moves to another node
+    /// always uses start-first.
     fn starts_first(&self, old: &Task) -> bool {
         old.spec_version == self.service.spec_version || order(self.service) == UpdateOrder::StartFirst
     }
@@ -149,13 +152,13 @@ impl Hand<'_, '_> {
         self.plan.commands.push(create(self.service, task).sharing(self.plan.commands.last()));
     }
 
-    /// The old one ends when the new one serves, or can begin at once.
+    /// Continues a replacement. The old tasks stop once the new one is serving or, with stop-first, is ready to start.
     fn hand_over(&mut self, seat: &Seat<'_>, current: &Task, old: &[&Task]) {
         let is_spare = |old: &&Task| {
             let same = old.spec_version == current.spec_version && !is_over(old);
             same && !is_unfit(self.state, self.service, old)
         };
-        // One that has only moved to a better place is not worth the one that is there, if it does not come to serve.
+        // Abandon a rebalancing move if the new task cannot be scheduled or fails, and keep the old task.
         if old.iter().any(is_spare) && (current.node.is_none() || seat.is_down) {
             let (service, seen) = (self.service.id, self.service.meta.version);
             self.plan.commands.push(Command::SetRebalance { service, on: false, seen });
@@ -164,23 +167,23 @@ impl Hand<'_, '_> {
         }
         let starts_first = old.iter().any(|old| self.starts_first(old));
         let waits = current.desired < TaskState::Running;
-        // What is ready stays so when its update pauses.
+        // A task that is ready does not start while its update is paused.
         let is_paused = self.service.update.as_ref().is_some_and(|update| update.state.is_paused());
         let is_update = old.iter().any(|old| old.spec_version != current.spec_version);
         let may_start = self.may_start && !(is_paused && is_update);
         if waits && starts_first && may_start && !self.awaits_end(seat) {
             self.plan.commands.push(set_desired(current, TaskState::Running));
         }
-        // Where it fits nowhere the old one may be in its way.
+        // An unschedulable task counts as prepared, because the old task may hold the resources that it needs.
         let prepared = current.status.state >= TaskState::Ready || current.node.is_none();
         let failed = seat.is_down || current.status.state == TaskState::Orphaned;
-        // Where a task that must go has no other place, it goes all the same.
+        // A task that must leave its node is stopped even if its replacement cannot be scheduled.
         let nowhere = current.node.is_none() && old.iter().all(|old| old.spec_version == current.spec_version);
         let rests = current.intent.stopped && current.status.state >= TaskState::Ready;
         let serves = current.status.serves() || is_done(current) || rests || nowhere;
-        // Whoever goes on whatever fails wants no task of the old spec.
+        // With `failure_action: continue`, old tasks are stopped even if the new task has failed.
         let gives_up = failed && update::goes_on_regardless(self.service);
-        // Nobody ends for one that cannot begin yet.
+        // With stop-first, do not stop an old task until its replacement can start.
         let makes_room = waits && !starts_first && may_start && prepared && !failed;
         let ends = gives_up || makes_room || !waits && serves;
         let over = old.iter().filter(|task| ends || is_over(task)).map(|task| shut_down(task));
@@ -189,7 +192,7 @@ impl Hand<'_, '_> {
     }
 }
 
-/// Whether it has ended as it should.
+/// Returns whether the task has completed successfully.
 pub fn is_done(task: &Task) -> bool {
     task.status.state == TaskState::Complete
 }

@@ -1,4 +1,4 @@
-//! What happens to single tasks, whatever the mode of their service.
+//! Operations on individual tasks that all service modes share.
 
 use std::time::Duration;
 
@@ -10,40 +10,41 @@ use model::{
 use super::{Plan, RETRY_FIRST, dependencies, retry_delay, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
-/// A failure stands for so long at least: who waits for the service is to see it.
+/// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
 const SEEN: Duration = Duration::from_secs(1);
 
-/// It ends, and nothing of it stays.
+/// Returns the command that stops a task and then deletes it.
 pub fn remove(task: &Task) -> Command {
     set_desired(task, TaskState::Remove)
 }
 
-/// It ends, and stays as history.
+/// Returns the command that stops a task and keeps it in the task history.
 pub fn shut_down(task: &Task) -> Command {
     set_desired(task, TaskState::Shutdown)
 }
 
-/// It is wanted to come so far.
+/// Returns the command that sets a task's desired state.
 pub fn set_desired(task: &Task, desired: TaskState) -> Command {
     Command::SetDesired { task: task.id, desired, seen: task.meta.version }
 }
 
-/// A task comes into being.
+/// Returns the command that creates a task.
 pub fn create(service: &Service, task: Task) -> Command {
     Command::CreateTask { task: Box::new(task), seen: service.meta.version }
 }
 
-/// Sees to a task that is as its service wants it: tried again where it could not be carried out, let go when it may start.
+/// Reconciles a task that matches its service's spec. Replaces the task if it failed and may be retried, and starts it
+/// once its dependencies are met.
 pub fn keep(state: &State, service: &Service, task: &Task, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let anew = begins_anew(service, task);
     if let Some(wait) = if anew { Some(Duration::ZERO) } else { next_try(service, task) } {
         let at = time_after(task.meta.updated_at, wait, now, Timestamp::NEVER);
-        // What is of a node waits for it.
+        // A task that is bound to a node waits until that node is ready.
         let has_node = task.bound.is_none_or(|node| is_ready(state, node));
         if at <= now && has_node {
             let next = new_task(state, service, task.place(), ids, now, TaskState::Running);
             let intent = stopped(task.intent.stopped);
-            // That its node was lost says nothing of a task.
+            // Losing the node does not count as a failed attempt.
             let failed = u32::from(task.status.state != TaskState::Orphaned);
             let tries = if anew { 0 } else { tries(task).saturating_add(failed) };
             let next = Task { tries, intent, desired: task.desired.min(next.desired), ..next };
@@ -61,7 +62,7 @@ pub fn keep(state: &State, service: &Service, task: &Task, now: Timestamp, ids: 
         plan.commands.push(Command::SetIntent { tasks, action: IntentAction::Start, ids: IdSource::new(ids.draw()) });
         return;
     }
-    // The one before it has ended: Docker's stop-first.
+    // The slot's previous task must have stopped first, as in Docker's stop-first order.
     let alone = || state.tasks_at(service.id, task.place()).all(|other| other.id == task.id || is_over(other));
     if task.desired == TaskState::Ready && dependencies::gate(state, service).is_met() {
         let waits = service.spec.rolls() && !alone();
@@ -69,7 +70,7 @@ pub fn keep(state: &State, service: &Service, task: &Task, now: Timestamp, ids: 
     }
 }
 
-/// Whether nothing of it runs or will.
+/// Returns whether the task is not running and never will.
 pub fn is_over(task: &Task) -> bool {
     task.status.state.is_terminal() || task.node.is_none() && !task.is_live()
 }
@@ -78,15 +79,15 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
     state.nodes.get(&node).is_some_and(|node| node.state == model::NodeState::Ready)
 }
 
-/// How long after its end another task takes the place of one that has failed; `None`: it stays. One that crashes is not followed: its node
-/// has run the same container again as often as it may.
+/// Returns the delay before a failed task is replaced, or `None` if it is not replaced. A crashed task is not replaced,
+/// because its node has already restarted the container as often as the restart policy allows.
 pub fn next_try(service: &Service, task: &Task) -> Option<Duration> {
     let policy = &task.spec.container.restart;
     let most = policy.max_attempts.filter(|_| service.spec.rolls());
     let is_wanted = policy.condition != RestartCondition::No;
     let may = is_wanted && most.is_none_or(|most| u64::from(tries(task)) < most);
     match task.status.state {
-        // Another node takes over at once; one that refuses is given time.
+        // An orphaned task is replaced immediately. A rejected task is retried with backoff.
         TaskState::Orphaned if is_wanted || service.spec.rolls() => Some(Duration::ZERO),
         TaskState::Rejected if may => Some(retry_delay(task.tries)),
         TaskState::Failed if may && has_ailed(task) => Some(policy.delay.unwrap_or(RETRY_FIRST).max(SEEN)),
@@ -94,27 +95,29 @@ pub fn next_try(service: &Service, task: &Task) -> Option<Duration> {
     }
 }
 
-/// Whether it had failed when a user let the update go on, or back: it is tried anew with that, at once and as if for the first time, whatever
-/// its policy says.
+/// Returns whether the task failed and predates the update or rollback now in progress, such as one that a user
+/// resumed. It is then replaced immediately with a reset attempt count, regardless of its restart policy.
 pub fn begins_anew(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.goes_on() && task.meta.created_at < update.started_at;
     let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
     has_failed && service.update.as_ref().is_some_and(is_older)
 }
 
-/// How many tries in a row have come to nothing before it; where the policy has a window, one that ran for so long was not in vain.
+/// Returns the number of consecutive failed attempts before this task. The count resets if the task ran for at least
+/// the restart policy's window.
 fn tries(task: &Task) -> u32 {
     let window = task.spec.container.restart.window.filter(|window| !window.is_zero());
     let ran = task.status.container.as_ref().map_or(Duration::ZERO, |it| it.finished_at.since(it.started_at));
     if window.is_some_and(|window| ran >= window) { 0 } else { task.tries }
 }
 
-/// Whether it was ended as its health check failed.
+/// Returns whether the task's container was last reported as unhealthy.
 fn has_ailed(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
 }
 
-/// Whether its node is to give it to others: it is drained, or no longer what the service asks for.
+/// Returns whether the task must leave its node, because the node is drained or no longer satisfies the placement
+/// constraints.
 pub fn is_unfit(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
@@ -125,15 +128,16 @@ pub fn is_unfit(state: &State, service: &Service, task: &Task) -> bool {
     runs && node.is_some_and(unfit)
 }
 
-/// A restart that was asked for while the container was about to end by itself has not been carried out: the agent does
-/// nothing more for a task that has ended.
+/// Returns whether a restart was requested just as the container exited, and so was never executed. The agent ignores
+/// tasks that have terminated.
 fn restart_was_missed(task: &Task) -> bool {
     let done = task.status.container.as_ref().map_or(0, |container| container.restarts_done);
     let ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
     ended && !task.intent.stopped && task.intent.restarts > done
 }
 
-/// The next task of a place; it comes no further than `most` for the time being.
+/// Builds a new task for a slot. Its desired state is the one given, or `Ready` while the service's dependencies are
+/// not met.
 pub fn new_task(
     state: &State,
     service: &Service,
@@ -166,7 +170,7 @@ pub fn new_task(
         desired: if ready { most } else { TaskState::Ready },
         intent: stopped(service.held),
         continues: None,
-        // Only on one and the same node does a slot's next container find what the one before it left.
+        // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
         volumes_since: service.spec.placement.node.map(|_| service.volumes_since),
         tries: 0,
         bound,
@@ -179,8 +183,8 @@ fn stopped(stopped: bool) -> RunIntent {
     RunIntent { stopped, ..RunIntent::default() }
 }
 
-/// The frozen spec. The state says which secrets and configs a service means; of one that was declared before it did, their
-/// names say it.
+/// Builds the immutable spec of a new task. Secret and config references normally have IDs. Those in services created
+/// before IDs were recorded are resolved by name.
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut container = service.spec.container.clone();
     container.restart.ends_unhealthy = service.spec.rolls() && state.is_at(1);

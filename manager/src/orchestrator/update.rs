@@ -1,5 +1,5 @@
-//! How a rolling update goes on: how many tasks may give way now, and when it is over or has failed. Nothing is remembered but what
-//! the tasks themselves say, so another leader goes on where this one was.
+//! Drives a rolling update: decides how many tasks may be replaced now, and when the update has completed or failed.
+//! Progress is derived from the tasks alone, so a new leader resumes where the old one stopped.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::task::begins_anew;
 use super::{Plan, time_after};
 use crate::state::{Command, State};
 
-/// How many more tasks may give way now.
+/// The number of additional tasks that may be replaced now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allowed(usize);
 
 impl Allowed {
-    /// One more.
+    /// Uses one unit of the budget. Returns `false` if none is left.
     pub fn take(&mut self) -> bool {
         let some = self.0 > 0;
         self.0 = self.0.saturating_sub(1);
@@ -24,17 +24,17 @@ impl Allowed {
     }
 }
 
-/// A whole of millionths.
+/// The denominator of `max_failure_ratio`, which is in parts per million.
 const WHOLE: u128 = 1_000_000;
 
-/// How tasks give way now: forth or back.
+/// Returns the rollback configuration during a rollback, and the update configuration otherwise.
 pub fn config(service: &Service) -> UpdateConfig {
     let back = service.update.as_ref().is_some_and(|update| update.state.is_back());
     let config = if back { service.spec.rollback } else { service.spec.update };
     config.unwrap_or_default()
 }
 
-/// Whether tasks of the old spec go, though new ones have failed.
+/// Returns whether old tasks are stopped even if their replacements have failed.
 pub fn goes_on_regardless(service: &Service) -> bool {
     let settled = service
         .update
@@ -43,7 +43,8 @@ pub fn goes_on_regardless(service: &Service) -> bool {
     settled || config(service).failure_action == FailureAction::Continue
 }
 
-/// Decides; `None`: the service goes back to what it was.
+/// Advances the service's update and returns how many tasks may be replaced now. Returns `None` if the service is being
+/// rolled back instead.
 pub fn decide(
     service: &Service,
     seats: &[Seat<'_>],
@@ -54,7 +55,8 @@ pub fn decide(
     let update = match &service.update {
         Some(update) if update.state.goes_on() => update,
         Some(update) if update.state.is_paused() => return Some(Allowed(0)),
-        // What comes late, on a node that was away, follows.
+        // No update is in progress. Outdated tasks that appear late, such as on a returning node, are replaced without
+        // a limit.
         _ => return Some(Allowed(usize::MAX)),
     };
     let config = config(service);
@@ -82,14 +84,15 @@ pub fn decide(
     Some(Allowed(most.saturating_sub(busy)))
 }
 
-/// Whether a task of the new spec does not do what is asked of it. A new try has to show first that it is better than the one before.
+/// Returns whether a task created by this update has failed. A retry counts as failed until it is serving or has
+/// completed.
 fn has_failed(seat: &Seat<'_>, task: &Task, update: &UpdateStatus) -> bool {
     let is_new = task.meta.created_at >= update.started_at;
     is_new && (seat.is_down || task.tries > 0 && !task.status.serves() && !is_done(task))
 }
 
-/// Whether it does not do what is asked of it. What others wait for, such as a migration, may be run again: it has failed when its policy
-/// gives up.
+/// Returns whether the task has failed, restarted or become unhealthy. A task whose completion other services wait for,
+/// such as a migration, may restart: it fails only when its restart policy stops retrying.
 pub fn is_down(state: &State, service: &Service, task: &Task) -> bool {
     let container = task.status.container.as_ref();
     let again = container.is_some_and(|container| container.restart_count > 0 || container.health == Health::Unhealthy);
@@ -99,7 +102,7 @@ pub fn is_down(state: &State, service: &Service, task: &Task) -> bool {
     ended || again && !task.intent.stopped && !may_restart()
 }
 
-/// Whether it is under way: tasks of others wait for it.
+/// Returns whether the slot's replacement is in progress, and so counts against the update's parallelism.
 fn is_busy(
     service: &Service,
     seat: &Seat<'_>,
@@ -108,17 +111,17 @@ fn is_busy(
     now: Timestamp,
     plan: &mut Plan,
 ) -> bool {
-    // Where nobody is any more the next one is about to come.
+    // An empty slot is about to get a new task.
     let Some(task) = seat.current else { return seat.old.is_empty() };
     if begins_anew(service, task) {
         return true;
     }
-    // Nobody waits for new tries without end.
+    // Failed tasks and their retries must not block the update forever.
     if seat.is_down || task.tries > 0 && seat.old.is_empty() {
         return false;
     }
     let settled = task.status.serves() || is_done(task) || task.intent.stopped && task.status.state >= TaskState::Ready;
-    // What an update before this one has left is the restart policy's.
+    // Tasks from before this update are left to the restart policy.
     let is_new = task.meta.created_at >= update.started_at;
     if !seat.old.is_empty() || is_new && !settled {
         return true;
@@ -131,7 +134,7 @@ fn is_busy(
     false
 }
 
-/// Why a task does not do what is asked of it.
+/// Describes why a task failed.
 fn why(task: &Task) -> String {
     task.status.error.clone().unwrap_or_else(|| match &task.status.container {
         Some(container) if container.health == Health::Unhealthy => "its health check fails".into(),
@@ -163,7 +166,8 @@ fn fail(
     Some(Allowed(0))
 }
 
-/// All tasks are new ones: they are watched for a while, but for those that are tried again already.
+/// Completes the update once all tasks are replaced and the monitoring period has passed. Tasks that are already
+/// retries are not monitored.
 fn finish(
     service: &Service,
     seats: &[Seat<'_>],

@@ -1,4 +1,4 @@
-//! Which places of a service are to have a task.
+//! Determines which slots of a service should have a task.
 
 use std::collections::BTreeSet;
 
@@ -6,21 +6,21 @@ use model::{Availability, Node, NodeState, Place, Service};
 
 use crate::state::State;
 
-/// The places of a service.
+/// The slots of a service that should have a task.
 pub enum Wanted {
-    /// So many slots, from 1.
+    /// This many numbered slots, starting at 1.
     Slots(u32),
-    /// Nodes.
+    /// One slot per eligible node, for a global service.
     Nodes {
-        /// They are to have a task.
+        /// Nodes that should have a task.
         wanted: BTreeSet<Place>,
-        /// They keep the one that they have, and get no other.
+        /// Paused or down nodes, which keep an existing task but get no new one.
         kept: BTreeSet<Place>,
     },
 }
 
 impl Wanted {
-    /// Those of this service.
+    /// Computes the desired slots of `service`.
     pub fn of(state: &State, service: &Service) -> Self {
         if service.removing {
             return Self::Slots(0);
@@ -39,7 +39,7 @@ impl Wanted {
         Self::Nodes { wanted, kept }
     }
 
-    /// Those that are to have a task.
+    /// Returns the slots that should have a task.
     pub fn places(&self) -> Box<dyn Iterator<Item = Place> + '_> {
         match self {
             Self::Slots(count) => Box::new((1..=*count).map(Place::Slot)),
@@ -47,7 +47,7 @@ impl Wanted {
         }
     }
 
-    /// Whether the place is to have a task.
+    /// Returns whether the slot should have a task.
     pub fn has(&self, place: Place) -> bool {
         match self {
             Self::Slots(count) => matches!(place, Place::Slot(slot) if (1..=*count).contains(&slot)),
@@ -55,7 +55,7 @@ impl Wanted {
         }
     }
 
-    /// Whether the place keeps a task that it has.
+    /// Returns whether the slot may keep an existing task.
     pub fn keeps(&self, place: Place) -> bool {
         self.has(place) || matches!(self, Self::Nodes { kept, .. } if kept.contains(&place))
     }

@@ -1,4 +1,5 @@
-//! Heartbeats and small entries go to another manager on one stream: a call for each costs several times what it carries.
+//! Sends heartbeats and small entries to another manager over one long-lived stream. A separate RPC for each would cost
+//! several times as much as its payload.
 
 use api::swarm::RaftMessage;
 use api::swarm::raft_client::RaftClient;
@@ -7,30 +8,32 @@ use futures::{StreamExt, stream};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 
-/// Longer messages have a call of their own: a stream would keep the memory that they have taken.
+/// Maximum size of a message on the stream, in bytes. Larger messages use a unary call, because the stream would keep
+/// their buffer allocated.
 const LONGEST: usize = 64 << 10;
 
-/// The way to one manager.
+/// The AppendEntries stream to one manager.
 #[derive(Default)]
 pub enum Appends {
     #[default]
     Closed,
-    /// All that was sent is answered.
+    /// The stream is open, and every message sent has received its response.
     Open(mpsc::UnboundedSender<RaftMessage>, Box<Streaming<RaftMessage>>),
-    /// It is of a release without the stream, until a call fails: it may be upgraded then.
+    /// The peer runs an older release without the stream. The stream is tried again after a call fails, because the
+    /// peer may have been upgraded.
     Absent,
 }
 
 impl Appends {
-    /// The answer to a message, which may arrive twice. Who stops waiting closes the stream, so that a late answer is never taken for that
-    /// to the next message.
+    /// Sends a message and returns the response. The message may be delivered twice. Dropping the future closes the
+    /// stream, so a late response is never matched to the next message.
     pub async fn ask(&mut self, mut client: RaftClient<Channel>, message: RaftMessage) -> Result<RaftMessage, Status> {
         if message.body.len() > LONGEST {
             return client.append(message).await.map(Response::into_inner);
         }
         match std::mem::take(self) {
             Self::Closed => {}
-            // It may have ended long ago, with a manager that is back by now.
+            // The stream may have closed when the peer restarted. In that case, fall through and reopen it.
             Self::Open(sender, mut answers) => {
                 if sender.unbounded_send(message.clone()).is_ok()
                     && let Ok(Some(answer)) = answers.message().await
@@ -73,7 +76,8 @@ mod tests {
 
     type Answer = Result<Response<RaftMessage>, Status>;
 
-    /// Answers with what it was sent, and as its level how many streams were asked for; it ends each after three messages.
+    /// A server that echoes each message, with `level` set to the number of stream requests so far. It closes each
+    /// stream after three messages.
     struct Echo {
         has_streams: bool,
         streams: AtomicU32,
@@ -113,7 +117,7 @@ mod tests {
         }
     }
 
-    /// How many streams there had been at each of five messages, of which one may be given up.
+    /// Sends five messages, optionally cancelling one. Returns the server's count of stream requests at each response.
     async fn streams(has_streams: bool, given_up: Option<u64>) -> Vec<u32> {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = format!("http://{}", incoming.local_addr().unwrap());

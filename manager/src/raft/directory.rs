@@ -1,5 +1,5 @@
-//! Where other managers are, and what they know of the log. A manager is its key, not its address: one that has moved is answered where it has spoken from, before the group
-//! has taken note of it.
+//! The addresses and feature levels of other managers. A manager is identified by its key, not its address. If it
+//! moves, the address that it reports is used even before the Raft membership is updated.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,27 +7,27 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-/// Managers by Raft's numbers.
+/// The address and feature level of each manager, by Raft ID.
 pub struct Directory {
-    /// What this one knows of the log.
+    /// The feature level that this manager supports.
     pub level: u32,
     entries: Mutex<BTreeMap<u64, Entry>>,
-    /// Counts what was learnt of levels.
+    /// Incremented whenever a peer's feature level changes.
     learnt: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Entry {
-    /// As the group has it.
+    /// The address in the Raft membership.
     listed: String,
-    /// As the manager itself has said since.
+    /// The address that the manager has reported since `listed` last changed.
     heard: Option<SocketAddr>,
-    /// What it knows of the log, once it has answered.
+    /// The manager's feature level, known once it has responded.
     level: Option<u32>,
 }
 
 impl Directory {
-    /// Of a manager that knows this of the log.
+    /// Creates an empty address book for a manager that supports feature level `level`.
     pub fn new(level: u32) -> Self {
         Self { level, entries: Mutex::default(), learnt: watch::channel(0).0 }
     }
@@ -36,7 +36,7 @@ impl Directory {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A manager has answered, and said what it knows.
+    /// Records the feature level from a manager's response.
     pub fn learn(&self, id: u64, level: u32) {
         let before = self.entries().entry(id).or_default().level.replace(level);
         if before != Some(level) {
@@ -44,17 +44,18 @@ impl Directory {
         }
     }
 
-    /// What a manager knows of the log, if it has answered.
+    /// Returns a manager's feature level, or `None` if it has not responded yet.
     pub fn level_of(&self, id: u64) -> Option<u32> {
         self.entries().get(&id)?.level
     }
 
-    /// Changes of that.
+    /// Returns a receiver that is notified when a peer's feature level changes.
     pub fn learnt(&self) -> watch::Receiver<u64> {
         self.learnt.subscribe()
     }
 
-    /// The group says where a manager is. Another address than before is newer than what was heard.
+    /// Records a manager's address from the Raft membership. A changed address replaces any address that the manager
+    /// reported itself.
     pub fn list(&self, id: u64, address: &str) {
         let mut entries = self.entries();
         let entry = entries.entry(id).or_default();
@@ -63,14 +64,14 @@ impl Directory {
         }
     }
 
-    /// A manager has said where it is; one that the group does not have is none.
+    /// Records the address that a manager reports for itself. Ignores managers that are not Raft members.
     pub fn hear(&self, id: u64, address: &str) {
         if let (Some(entry), Ok(address)) = (self.entries().get_mut(&id), address.parse()) {
             entry.heard = Some(address);
         }
     }
 
-    /// Where a manager is, if that is known.
+    /// Returns a manager's address, if known.
     pub fn address(&self, id: u64) -> Option<SocketAddr> {
         let entries = self.entries();
         let entry = entries.get(&id)?;

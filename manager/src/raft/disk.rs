@@ -1,4 +1,5 @@
-//! The log's files: sealed records in redb, written batch by batch; while many come at once, by way of the [intake](super::intake).
+//! Storage for the Raft log: encrypted records in redb, written in batches. Under high load, batches go through the
+//! [write-ahead log](super::intake) (WAL) first.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -12,31 +13,31 @@ use super::rounds::SIBLINGS;
 use super::types::Types;
 use crate::error::Error;
 
-/// Sealed entries by index.
+/// Encrypted log entries by index.
 pub const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
-/// Sealed single values by name.
+/// Encrypted metadata values by name.
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
-/// The turn of the intake whose entries the database does not have.
+/// The current WAL generation, whose entries are not in the database yet.
 const TURN: TableDefinition<(), u64> = TableDefinition::new("turn");
-/// What stands for the index where a record of the intake is the committed position.
+/// The pseudo-index that marks a WAL record as the committed log position.
 const POSITION: u64 = u64::MAX;
-/// redb's cache in bytes: the log is read once at a start and seldom after.
+/// Size of redb's cache in bytes. It is small because the log is read once at startup and rarely afterwards.
 const CACHE: usize = 4 << 20;
 
-/// A write, in the order in which Raft asks for it.
+/// A storage operation. Operations are executed in the order in which Raft issues them.
 pub enum Write {
     Append {
         entries: Vec<Record>,
         ticket: u64,
         done: IOFlushed<Types>,
     },
-    /// Durable when `done` says so.
+    /// Stores a metadata value. `done` is signaled once the value is durable.
     Put {
         name: &'static str,
         record: Vec<u8>,
         done: oneshot::Sender<std::io::Result<()>>,
     },
-    /// The committed position, up to which the state is made at a start. It rides with the next write.
+    /// The committed log position, up to which entries are replayed at startup. It is batched with the next write.
     Committed(Vec<u8>),
     TruncateFrom(u64),
     PurgeTo {
@@ -46,23 +47,23 @@ pub enum Write {
     Stop(oneshot::Sender<()>),
 }
 
-/// Where a batch has become durable.
+/// The location where a batch was made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durable {
-    /// In the intake, which nobody reads before the next start.
+    /// The batch is in the WAL, which is not read until the next startup.
     Intake,
-    /// In the database, with all before it.
+    /// The batch and all earlier ones are in the database.
     Database,
 }
 
-/// What the database does not have yet.
+/// Records that are in the WAL but not yet in the database.
 #[derive(Default)]
 struct Pending {
     entries: Vec<Record>,
     committed: Option<Vec<u8>>,
 }
 
-/// The database; gone for a moment while it is opened anew after an error.
+/// The Raft log's database and WAL. The database is briefly closed while it is reopened after an error.
 pub struct Disk {
     pub path: PathBuf,
     database: RwLock<Option<Database>>,
@@ -71,7 +72,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the log, or makes one.
+    /// Opens the log, creating it if necessary.
     pub fn open(path: &Path) -> Result<Arc<Self>, Error> {
         let database = open(path)?;
         let intake = recover(&database, path)?;
@@ -83,7 +84,7 @@ impl Disk {
         }))
     }
 
-    /// Whether writes wait for room on the disk.
+    /// Returns a receiver that is `true` while writes are waiting for disk space.
     pub fn full(&self) -> watch::Receiver<bool> {
         self.full.subscribe()
     }
@@ -96,7 +97,7 @@ impl Disk {
         read(&transaction).map_err(|error| Error::database(&self.path, error))
     }
 
-    /// Makes all of the writes durable, or none.
+    /// Makes a batch of writes durable atomically.
     pub fn write(&self, batch: &[Write]) -> Result<Durable, Error> {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
@@ -116,7 +117,7 @@ impl Disk {
         Ok(Durable::Database)
     }
 
-    /// After an I/O error redb refuses everything until its file is opened again.
+    /// Reopens the database. After an I/O error, redb rejects all operations until its file is reopened.
     pub fn reopen(&self) -> Result<(), Error> {
         let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
         *database = None;
@@ -124,7 +125,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Closes the file; nothing can be read or written any more.
+    /// Closes the database. Later reads and writes fail.
     pub fn close(&self) {
         *self.database.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -153,7 +154,8 @@ fn open(path: &Path) -> Result<Database, Error> {
     Database::builder().set_cache_size(CACHE).create(path).map_err(|error| Error::database(path, error))
 }
 
-/// Gives the database at `path` its tables, and what an end out of order has left in the intake; an empty one.
+/// Creates the database's tables and replays any records that an unclean shutdown left in the WAL. Returns an empty
+/// WAL.
 fn recover(database: &Database, path: &Path) -> Result<Intake, Error> {
     let known = || {
         let transaction = database.begin_write()?;
@@ -165,7 +167,7 @@ fn recover(database: &Database, path: &Path) -> Result<Intake, Error> {
     let file = path.with_extension("intake");
     let mut pending = Pending::default();
     turn.map_or(Ok(Vec::new()), |turn| intake::read(&file, turn))?.into_iter().for_each(|record| pending.add(record));
-    // A release that knows no intake has gone on without them.
+    // An older release without WAL support has since written these indexes, so the WAL's entries are stale.
     if pending.entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
         pending = Pending::default();
     }
@@ -177,7 +179,7 @@ fn recover(database: &Database, path: &Path) -> Result<Intake, Error> {
     }
 }
 
-/// One transaction: what is pending, the turn of the intake if another begins, and the batch.
+/// Writes the pending WAL records, the new WAL generation (if any) and the batch in one transaction.
 fn commit(database: &Database, pending: &Pending, turn: Option<u64>, batch: &[Write]) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     if let Some(turn) = turn {
@@ -218,7 +220,8 @@ fn commit(database: &Database, pending: &Pending, turn: Option<u64>, batch: &[Wr
     Ok(())
 }
 
-/// Tells who waits; whom to tell once the writer has stopped, if it is to.
+/// Notifies the waiters of each write in the batch. If the batch contains a stop request, returns the sender to signal
+/// once the writer has stopped.
 pub fn finish(
     batch: impl Iterator<Item = Write>,
     result: &Result<Durable, Error>,
@@ -237,7 +240,7 @@ pub fn finish(
                 }
                 done.io_completed(outcome());
             }
-            // Nobody may wait any more.
+            // The receiver may have been dropped.
             Write::Put { done, .. } => drop(done.send(outcome())),
             Write::Committed(_) | Write::TruncateFrom(_) | Write::PurgeTo { .. } => {}
             Write::Stop(done) => stop = Some(done),
@@ -300,7 +303,8 @@ mod tests {
         assert_eq!(all(&disk), entries, "an orderly end leaves nothing in the intake");
     }
 
-    /// A manager that nobody answers goes by that state, as when it issues its own certificate (ADR 38).
+    /// A manager that cannot reach its peers relies on the committed state, for example to issue its own certificate
+    /// (ADR 38).
     #[test]
     fn what_is_committed_is_known_after_a_power_cut() {
         let dir = tempfile::tempdir().unwrap();

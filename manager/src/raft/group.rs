@@ -1,4 +1,4 @@
-//! Who is in the group, changes of that one at a time, and who leads next.
+//! Raft membership: lists the members, changes them one at a time, and transfers leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,22 +16,23 @@ use crate::error::Error;
 
 type OpenRaft = openraft::Raft<Types, Machine>;
 
-/// A member that lacks at most so many entries is let vote.
+/// A learner may become a voter when it is at most this many entries behind.
 const UP_TO_DATE: u64 = 100;
-/// A member that has not answered for so long is called unreachable.
+/// A member that has not responded for this long is considered unreachable.
 const SILENT: Duration = Duration::from_secs(3);
-/// How long those are waited for that a new leader has not heard yet, or that are new themselves.
+/// How long to wait for first contact with a member when either the leader or the member is new.
 const MOMENT: Duration = Duration::from_millis(500);
-/// How long another member may take to lead.
+/// Timeout for a leadership transfer.
 const HAND_OVER: Duration = Duration::from_secs(1);
 
-/// Whether a member has answered this leader lately. Others do not know, and say that it has.
+/// Returns whether a member has responded to this leader recently. Always returns `true` on a follower, which has no
+/// such information.
 fn answers(metrics: &RaftMetrics<Types>, id: u64) -> bool {
     let Some(heard) = metrics.heartbeat.as_ref().filter(|_| id != metrics.id) else { return true };
     heard.get(&id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() <= SILENT)
 }
 
-/// Everybody in the group.
+/// Returns all members of the Raft group.
 pub fn members(metrics: &RaftMetrics<Types>) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -44,14 +45,15 @@ pub fn members(metrics: &RaftMetrics<Types>) -> Vec<Member> {
     membership.nodes().map(member).collect()
 }
 
-/// The voters that do not answer, if those that `stay` could decide nothing without them; none if they can.
+/// Returns the unreachable voters if the voters selected by `stay` would have no quorum without them. Returns an empty
+/// list if they would have a quorum.
 pub fn missed(members: &[Member], stay: impl Fn(&Member) -> bool) -> Vec<u64> {
     let voters = members.iter().filter(|member| member.votes && stay(member));
     let (heard, silent): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.answers);
     if heard.len() > silent.len() { Vec::new() } else { silent.iter().map(|member| member.raft).collect() }
 }
 
-/// Makes another manager a member that does not vote yet.
+/// Adds a manager as a non-voting member.
 pub async fn add_learner(raft: &OpenRaft, id: u64, address: String) -> Result<(), Error> {
     change(raft, |_, members| {
         members.entry(id).or_insert(Address(address));
@@ -59,13 +61,13 @@ pub async fn add_learner(raft: &OpenRaft, id: u64, address: String) -> Result<()
     .await
 }
 
-/// How many entries a member lacks; `None` if it does not answer.
+/// Returns how many entries a member is behind, or `None` if it is unreachable.
 fn lacks(metrics: &RaftMetrics<Types>, id: u64) -> Option<u64> {
     let matched = (*metrics.replication.as_ref()?.get(&id)?)?;
     answers(metrics, id).then(|| metrics.last_log_index.unwrap_or(0).saturating_sub(matched.index))
 }
 
-/// Lets a member vote once it answers and is up to date; an error if that takes long.
+/// Promotes a learner to a voter once it is reachable and up to date. Fails if that takes longer than `MOMENT`.
 pub async fn promote(raft: &OpenRaft, id: u64) -> Result<(), Error> {
     let is_ready = |metrics: &RaftMetrics<Types>| lacks(metrics, id).is_some_and(|entries| entries <= UP_TO_DATE);
     if raft.wait(Some(MOMENT)).metrics(is_ready, "a member that is up to date").await.is_err() {
@@ -78,14 +80,14 @@ pub async fn promote(raft: &OpenRaft, id: u64) -> Result<(), Error> {
     .await
 }
 
-/// Says where a member listens now.
+/// Updates a member's address.
 pub async fn set_address(raft: &OpenRaft, id: u64, address: String) -> Result<(), Error> {
     let (_, unchanged) = present(raft)?;
     let moved = ChangeMembers::SetNodes(BTreeMap::from([(id, Address(address))]));
     raft.change_membership_if(moved, false, [unchanged]).await.map(drop).map_err(write_error)
 }
 
-/// Ends a membership, unless most of the others would have to answer then and do not.
+/// Removes a member, unless the remaining reachable voters would have no quorum.
 pub async fn remove(raft: &OpenRaft, id: u64) -> Result<(), Error> {
     let silent = |metrics: &RaftMetrics<Types>| missed(&members(metrics), |member| member.raft != id);
     if raft.wait(Some(MOMENT)).metrics(|metrics| silent(metrics).is_empty(), "a majority without it").await.is_err() {
@@ -100,10 +102,10 @@ pub async fn remove(raft: &OpenRaft, id: u64) -> Result<(), Error> {
     .await
 }
 
-/// The group as this leader knows it, and the condition that it is still so.
+/// Returns the current membership, and a precondition that it is still unchanged.
 ///
-/// openraft lets a leader that is out of the group lead on for a moment. Its own assertions forbid that one a change of members, which is
-/// the next leader's to make.
+/// openraft lets a removed leader continue briefly, but asserts that it makes no membership changes. In that case this
+/// returns `Error::NotLeader`, which leaves the change to the next leader.
 fn present(raft: &OpenRaft) -> Result<(Arc<StoredMembership>, Precondition<Types>), Error> {
     let group = raft.metrics().borrow_watched().membership_config.clone();
     let voters = group.get_joint_config().last();
@@ -114,10 +116,11 @@ fn present(raft: &OpenRaft) -> Result<(Arc<StoredMembership>, Precondition<Types
     Ok((group, unchanged))
 }
 
-/// Has the group go on with one voter or member more or less, in one entry.
+/// Adds or removes one voter or member with a single log entry.
 ///
-/// openraft's `change_membership` writes two. A leader that goes away between them leaves a group that needs two majorities, and that
-/// even who is on the way out may come to lead. Leaders of earlier releases wrote two: what one of them has left so is ended first.
+/// openraft's `change_membership` writes two entries. If the leader fails between them, the group is left in a joint
+/// configuration that needs two majorities, and in which the departing member can become the leader. Earlier releases
+/// did that, so any joint configuration that they left is resolved first.
 async fn change(
     raft: &OpenRaft,
     edit: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, Address>),
@@ -141,7 +144,8 @@ async fn append(
     raft.append_membership(next, Payload::Blank, [unchanged]).await.map(drop).map_err(write_error)
 }
 
-/// Has that one of `to` lead which answers and lacks least, so that nobody waits for an election. Whether another one leads now.
+/// Transfers leadership to the reachable, most up-to-date member of `to`, which avoids an election timeout. Returns
+/// whether another member is now the leader.
 pub async fn hand_over(raft: &OpenRaft, to: &[u64]) -> bool {
     let own = *raft.node_id();
     let able = raft.voter_ids().filter(|id| *id != own && to.contains(id));
@@ -160,7 +164,7 @@ pub async fn hand_over(raft: &OpenRaft, to: &[u64]) -> bool {
     is_done
 }
 
-/// Why a write, of members or of anything else, was not taken.
+/// Converts the openraft error of a failed write or membership change.
 pub fn write_error(error: RaftError<Types, ClientWriteError<Types>>) -> Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::NotLeader,

@@ -1,10 +1,12 @@
-//! The file where entries become durable while many come at once (ADR 42).
+//! The write-ahead log (WAL), which makes entries durable under high load (ADR 42).
 //!
-//! A transaction of the database writes a dozen scattered pages however little it carries. Here a batch is one write into blocks that the
-//! file has already, and the database takes many batches together. Each time that it does, a new turn begins, at the start of the file.
+//! A database transaction writes about a dozen scattered pages, however small it is. In the WAL, a batch is a single
+//! write to preallocated blocks, and the database later stores many batches in one transaction. Each such transaction
+//! starts a new generation at the beginning of the file.
 //!
-//! A frame begins at a block: CRC-32 of the rest, turn, length of the body, and the body, in which each entry is its index, its length
-//! and its sealed record. Numbers are little endian; turns and indexes have eight bytes, the others four.
+//! Each frame starts at a block boundary and contains: the CRC-32 of the rest of the frame, the generation, the body
+//! length and the body. Each entry in the body consists of its index, its length and its encrypted record. Numbers are
+//! little-endian. Generations and indexes take eight bytes, and all other numbers four.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,37 +15,38 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, RecordFlaw};
 
-/// The version of the file.
+/// The version of the WAL file format.
 pub const FORMAT: u32 = 1;
-/// Its bytes. What is in it is in memory, too.
+/// Size of the file in bytes. Its contents are also held in memory.
 const SIZE: usize = 1 << 20;
-/// No write touches a block that holds an earlier frame, which a power cut could tear.
+/// Frame alignment in bytes. A write never touches a block of an earlier frame, which a power cut could corrupt.
 const BLOCK: usize = 4096;
 
-/// An entry's index and its sealed record.
+/// A log entry's index and its encrypted record.
 pub type Record = (u64, Vec<u8>);
 
-/// The file, which is there from its first use until the next start.
+/// The WAL file. It is created on first use and deleted at the next startup.
 pub struct Intake {
     path: PathBuf,
     file: Option<File>,
     turn: u64,
-    /// Where the next frame begins.
+    /// The offset of the next frame.
     at: usize,
 }
 
 impl Intake {
-    /// An empty one at the start of this turn, which the database knows.
+    /// Creates an empty WAL for a generation that is already recorded in the database.
     pub fn new(path: PathBuf, turn: u64) -> Self {
         Self { path, file: None, turn, at: 0 }
     }
 
-    /// Whether something may have been written in this turn.
+    /// Returns whether anything may have been written in this generation.
     pub fn is_used(&self) -> bool {
         self.at > 0
     }
 
-    /// Makes the records durable, if it can: it may be full, or fail. Then the database has to, and will tell what is wrong with the disk.
+    /// Tries to make the records durable, and returns `false` if the WAL is full or the write fails. The caller must
+    /// then write them to the database, which reports any disk error.
     pub fn take<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) -> bool {
         let least: usize = records.clone().map(|(_, record)| record.len()).sum();
         let frame = (self.at + least < SIZE).then(|| frame(self.turn, records));
@@ -62,22 +65,23 @@ impl Intake {
         file.sync_data()
     }
 
-    /// Takes nothing more in this turn; the next one, for the database to note.
+    /// Stops accepting records in this generation. Returns the next generation, which the caller must record in the
+    /// database.
     pub fn end_turn(&mut self) -> u64 {
         self.at = SIZE;
         self.turn + 1
     }
 
-    /// The database has everything, and has noted this turn.
+    /// Starts a new generation, after the database has stored all records and the generation's number.
     pub fn begin_turn(&mut self, turn: u64) {
         (self.turn, self.at) = (turn, 0);
     }
 }
 
-/// With all its blocks, so that no later fsync has more to write than a frame.
+/// Creates the file with all blocks allocated, so that later fsyncs only have to write one frame.
 fn create(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    // Block by block: the page cache would else keep large pieces, and write each as a whole.
+    // Write one block at a time. Otherwise the page cache would use large folios and write each back in full.
     (0..SIZE / BLOCK).try_for_each(|_| file.write_all(&[0; BLOCK]))?;
     file.sync_all()?;
     path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())?;
@@ -97,7 +101,7 @@ fn frame<'a>(turn: u64, records: impl Iterator<Item = &'a Record>) -> Vec<u8> {
     frame
 }
 
-/// The records that the file at `path` has taken in this turn.
+/// Reads the records of the given generation from the WAL file at `path`.
 pub fn read(path: &Path, turn: u64) -> Result<Vec<Record>, Error> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -109,7 +113,8 @@ pub fn read(path: &Path, turn: u64) -> Result<Vec<Record>, Error> {
     })
 }
 
-/// The last frame may be torn, and then nobody was told that it is durable; where one before it is damaged, that is the error.
+/// Parses all frames of a generation. A torn last frame is dropped, because it was never reported as durable. If an
+/// earlier frame is corrupt, returns its offset as the error.
 fn records(bytes: &[u8], turn: u64) -> Result<Vec<Record>, usize> {
     let (mut all, mut expected) = (Vec::new(), 0);
     for at in (0..bytes.len()).step_by(BLOCK) {
@@ -123,7 +128,8 @@ fn records(bytes: &[u8], turn: u64) -> Result<Vec<Record>, usize> {
     Ok(all)
 }
 
-/// The frame that these bytes begin with, if it is whole and of this turn: its length, and its records.
+/// Parses the frame at the start of `bytes` and returns its length and records. Returns `None` if the frame is corrupt
+/// or from another generation.
 fn parse(bytes: &[u8], turn: u64) -> Option<(usize, Vec<Record>)> {
     let (sum, rest) = bytes.split_first_chunk()?;
     let (mut body, behind) = counted(rest.strip_prefix(&turn.to_le_bytes())?)?;
@@ -139,7 +145,7 @@ fn parse(bytes: &[u8], turn: u64) -> Option<(usize, Vec<Record>)> {
     Some(((bytes.len() - behind.len()).next_multiple_of(BLOCK), records))
 }
 
-/// As many bytes as the first four say, and those behind them.
+/// Splits off a field with a four-byte length prefix. Returns the field and the remaining bytes.
 fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u32::from_le_bytes(*length) as usize)

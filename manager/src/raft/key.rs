@@ -1,4 +1,5 @@
-//! The file that holds the key of everything in the raft directory: text, one `name value` a line.
+//! The file that holds the data encryption key (DEK) for the Raft directory. It is text, with one `name value` pair per
+//! line.
 //!
 //! ```text
 //! orca-raft-key 1
@@ -6,8 +7,9 @@
 //! cluster 0000000000000000000000001
 //! key 64 hex digits
 //! ```
-//! `kind plain` means that the key stands there as it is, guarded by the file's mode 0600. Locking a manager only changes the
-//! kind to `wrapped`: the key is then a sealed record, of the unlock key, and no other record is written anew.
+//!
+//! With `kind plain`, the key is unencrypted and protected only by the file mode 0600. Locking a manager changes the
+//! kind to `wrapped` and encrypts the key with the unlock key. No other record is rewritten.
 
 use std::fs;
 use std::io::{self, Write};
@@ -20,30 +22,30 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::seal::{KEY_LEN, Place, Sealer};
 use crate::error::{Error, RecordFlaw};
 
-/// Name of the file in the raft directory.
+/// Name of the key file in the Raft directory.
 pub const FILE: &str = "key";
 const FIRST_LINE: &str = "orca-raft-key 1";
-/// The version in it.
+/// The version of the key file format.
 pub const FORMAT: u32 = 1;
 
-/// A cluster's key.
+/// The key that encrypts a manager's Raft log and snapshots.
 pub struct RaftKey {
     /// The cluster that the key belongs to.
     pub cluster: ClusterId,
     secret: [u8; KEY_LEN],
 }
 
-/// What is in the file.
+/// The parsed contents of the key file.
 struct Content {
     cluster: ClusterId,
     is_wrapped: bool,
-    /// The key, or the record that it is sealed in.
+    /// The key, which is encrypted if `is_wrapped` is set.
     bytes: Vec<u8>,
 }
 
 impl RaftKey {
-    /// Reads the key of `dir`; makes one when there is neither a key nor a log, for the cluster that is joined or a new one. One that
-    /// is wrapped needs the unlock key.
+    /// Loads the key from `dir`. A wrapped key requires the unlock key. If there is neither a key nor a log, creates a
+    /// key for the cluster `joins`, or for a new cluster.
     pub fn load_or_create(
         dir: &Path,
         has_log: bool,
@@ -62,27 +64,27 @@ impl RaftKey {
         }
     }
 
-    /// The cluster whose key is in `dir`, if any.
+    /// Returns the ID of the cluster whose key is in `dir`, if any.
     pub fn cluster_in(dir: &Path) -> Result<Option<ClusterId>, Error> {
         Ok(read(&dir.join(FILE))?.map(|content| content.cluster))
     }
 
-    /// Whether the key in `dir` needs the unlock key.
+    /// Returns whether the key in `dir` needs the unlock key.
     pub fn is_wrapped_in(dir: &Path) -> Result<bool, Error> {
         Ok(read(&dir.join(FILE))?.is_some_and(|content| content.is_wrapped))
     }
 
-    /// The key itself.
+    /// Returns the raw key bytes.
     pub fn secret(&self) -> &[u8] {
         &self.secret
     }
 
-    /// What seals with this key.
+    /// Returns a cipher that uses this key.
     pub fn sealer(&self) -> Result<Sealer, RecordFlaw> {
         Sealer::new(&self.secret, self.cluster)
     }
 
-    /// Writes the key anew: wrapped by this one, or plain.
+    /// Rewrites the key file. The key is wrapped with `lock` if one is given, and stored unencrypted otherwise.
     pub fn keep(&self, dir: &Path, lock: Option<&KeptKey>) -> Result<(), Error> {
         let path = dir.join(FILE);
         let failed = |flaw: RecordFlaw| Error::Key { path: path.clone(), reason: flaw.to_string() };
@@ -178,10 +180,10 @@ fn parse_hex(text: &str) -> Option<Vec<u8>> {
     (0..text.len() / 2).map(|index| u8::from_str_radix(&text[index * 2..index * 2 + 2], 16).ok()).collect()
 }
 
-/// Writes a file that only its owner can read, so that after a crash it is there whole or not at all.
+/// Atomically and durably writes a file that only its owner can read.
 fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let partial = path.with_extension("partial");
-    // One that an earlier crash has left.
+    // Remove any temporary file left by an earlier crash.
     match fs::remove_file(&partial) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -226,7 +228,7 @@ mod tests {
         assert_eq!(load(Some(unlock(2))).unwrap().secret, made.secret, "a plain one needs none");
     }
 
-    /// `ORCA_BLESS=1` writes a file only where there is none: another format gets another one.
+    /// `ORCA_BLESS=1` writes a golden file only if it is missing. A new format needs a new file.
     #[test]
     fn the_golden_keys_of_format_1_are_read() {
         let key = RaftKey { cluster: ClusterId::from_random(9), secret: std::array::from_fn(|index| index as u8) };
@@ -238,7 +240,7 @@ mod tests {
                 key.keep(dir.path(), lock.as_ref()).unwrap();
                 fs::write(&golden, fs::read(&path).unwrap()).unwrap();
             }
-            // Git does not keep its mode.
+            // Git does not preserve mode 0600, so copy the file.
             write_durably(&path, &fs::read(&golden).unwrap()).unwrap();
             assert_eq!(RaftKey::is_wrapped_in(dir.path()).unwrap(), lock.is_some());
             let read = RaftKey::load_or_create(dir.path(), true, None, lock.as_ref()).unwrap();

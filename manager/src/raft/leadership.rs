@@ -1,4 +1,5 @@
-//! Who leads, and the timers that a member needs for its part. An idle manager does little else than wake for them.
+//! Leadership tracking, and the timers that each Raft role needs. These timers cause almost all wakeups of an idle
+//! manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,38 +13,32 @@ use super::directory::Directory;
 use super::member::OpenRaft;
 use super::types::Types;
 
-/// From one heartbeat to the next: four are missed before anybody stands for election.
+/// Heartbeat interval in milliseconds. A follower misses four heartbeats before it starts an election.
 pub const HEARTBEAT_MS: u64 = 250;
-/// How long a lone manager waits before it asks to lead again.
+/// Delay before the only voter of a group retries its election.
 const LONE_ELECTION_RETRY: Duration = Duration::from_secs(1);
 
-/// This manager's part in the group.
+/// This manager's role in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// Another manager leads, or none.
+    /// Another manager is the leader, or there is currently no leader.
     Follows {
-        /// Where the other one listens.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// It leads in this term, and has applied everything of the terms before.
-    Leads {
-        /// The term.
-        term: u64,
-    },
-    /// Raft has ended.
-    Stopped {
-        /// Why.
-        reason: String,
-    },
+    /// This manager is the leader and has applied all entries from earlier terms.
+    Leads { term: u64 },
+    /// Raft has stopped.
+    Stopped { reason: String },
 }
 
-/// Whether it is the only one that votes. One that nobody has made a member yet is not.
+/// Returns whether this node is the only voter. Returns `false` if the node has not been added to a group yet.
 pub fn is_alone(raft: &OpenRaft) -> bool {
     raft.voter_ids().eq([*raft.node_id()])
 }
 
 fn look(metrics: &RaftMetrics<Types>, directory: &Directory) -> Leadership {
-    // openraft goes on with the connections that it has when a member moves.
+    // openraft keeps using its existing clients when a member's address changes.
     for (id, address) in metrics.membership_config.membership().nodes() {
         directory.list(*id, &address.0);
     }
@@ -60,9 +55,10 @@ fn look(metrics: &RaftMetrics<Types>, directory: &Directory) -> Leadership {
     }
 }
 
-/// Tells of changes until Raft has ended, and keeps time while there is another manager.
+/// Publishes leadership changes until Raft stops. Drives the heartbeat and election timers while the group has other
+/// members.
 pub async fn follow(raft: OpenRaft, directory: Arc<Directory>, leadership: watch::Sender<Leadership>) {
-    // Every entry and every tick changes the first; only votes, roles and members change the second.
+    // `metrics` changes on every entry and tick. `roles` changes only with the vote, role or membership.
     let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -70,9 +66,10 @@ pub async fn follow(raft: OpenRaft, directory: Arc<Directory>, leadership: watch
         let now = look(&metrics.borrow_and_update(), &directory);
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
         let (alone, leads) = (is_alone(&raft), matches!(now, Leadership::Leads { .. }));
-        // One that is to vote next is heard only while there are heartbeats.
+        // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
-        // openraft's timer ticks five times for each heartbeat, which is all that a leader has of it.
+        // openraft's timer ticks five times per heartbeat. A leader only needs the heartbeat, so it triggers that
+        // directly.
         raft.runtime_config().tick(has_peers && !leads);
         let goes_on = match now {
             Leadership::Stopped { .. } => return,
@@ -84,9 +81,9 @@ pub async fn follow(raft: OpenRaft, directory: Arc<Directory>, leadership: watch
             }
             Leadership::Follows { leader: None } => metrics.changed().await.is_ok(),
             _ => tokio::select! {
-                // What has ended Raft is its last word in the metrics.
+                // The final metrics update contains the error that stopped Raft.
                 changed = roles.changed() => changed.is_ok() || metrics.changed().await.is_ok(),
-                // A follower looks whether the leader has spoken from another address.
+                // A follower uses the tick to check whether the leader's address has changed.
                 _ = beat.tick(), if has_peers => {
                     !leads || raft.trigger().heartbeat().await.is_ok() || metrics.changed().await.is_ok()
                 }

@@ -1,5 +1,5 @@
-//! The Raft log: entries, vote, committed and purged positions, sealed, in redb; the newest entries also in memory, from where
-//! they are applied.
+//! The Raft log. Entries, the vote, and the committed and purged positions are stored encrypted in redb. The newest
+//! entries are also cached in memory and applied from there.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -21,14 +21,15 @@ use super::types::{Entry, LogId, Payload, Types, Vote};
 use super::writer::Writer;
 use crate::error::{Error, RecordFlaw};
 
-/// Name of the file in the raft directory.
+/// Name of the log file in the Raft directory.
 pub const FILE: &str = "log.redb";
-/// Bytes of entries that stay in memory although they are on disk.
+/// Size in bytes of the cache of recent entries that are already on disk.
 const TAIL: usize = 256 << 10;
-/// Most bytes of entries that a follower is sent at once, so that it soon has some of them over a slow link too. One may be longer.
+/// Maximum bytes of entries per replication request, so that a follower makes progress even over a slow link. A single
+/// entry may exceed the limit.
 const BATCH: usize = 1 << 20;
 
-/// The log; clones share it.
+/// A handle to the Raft log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct Log {
     disk: Arc<Disk>,
@@ -37,19 +38,19 @@ pub struct Log {
     memory: Arc<Mutex<Memory>>,
 }
 
-/// What is known without the disk.
+/// The part of the log state that is cached in memory.
 #[derive(Default)]
 struct Memory {
-    /// The log's newest entries, each with the ticket of its append.
+    /// The newest entries by index, each with the ticket (sequence number) of the append that added it.
     tail: BTreeMap<u64, (Entry, u64)>,
     tail_bytes: usize,
-    /// The last ticket given.
+    /// The most recently issued append ticket.
     ticket: u64,
     last: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// The same, unless it is on its way to disk.
+    /// The committed position, if it has not been queued for writing yet.
     unsaved: Option<LogId>,
 }
 
@@ -64,7 +65,8 @@ impl Memory {
         self.tail.insert(entry.log_id.index, (entry, ticket));
     }
 
-    /// Forgets the oldest entries that can be read from disk.
+    /// Evicts the oldest entries while the cache is over its size limit. Only entries flushed up to `ticket` are
+    /// evicted.
     fn flushed(&mut self, ticket: u64) {
         while self.tail_bytes > TAIL {
             match self.tail.first_entry() {
@@ -93,7 +95,7 @@ impl Memory {
 }
 
 impl Log {
-    /// Opens the log in `dir` and reads all of it once, so that damage is told at the start.
+    /// Opens the log in `dir` and reads every record once, so that corruption is reported at startup.
     pub fn open(dir: &Path, sealer: Arc<Sealer>) -> Result<Self, Error> {
         let disk = Disk::open(&dir.join(FILE))?;
         let memory = load(&disk, &sealer)?;
@@ -104,31 +106,31 @@ impl Log {
         Ok(Self { disk, writer, sealer, memory })
     }
 
-    /// Writes what is queued and closes the file.
+    /// Flushes queued writes and closes the file.
     pub async fn close(&self) {
-        // Without it the next start takes a little longer.
+        // If this fails, the next startup only takes a little longer.
         let _ = self.save_position(&mut self.memory());
         self.writer.stop().await;
     }
 
-    /// Has what is committed ride in the next transaction.
+    /// Queues the committed position to be written with the next transaction.
     fn save_position(&self, memory: &mut Memory) -> io::Result<()> {
         let Some(committed) = memory.unsaved.take() else { return Ok(()) };
         let record = self.seal(Place::Meta("committed"), &LogIdRecord::from(committed).encode_to_vec())?;
         self.writer.send(Write::Committed(record))
     }
 
-    /// Whether writes wait for room on the disk.
+    /// Returns a watch that is `true` while writes are blocked by a full disk.
     pub fn disk_full(&self) -> watch::Receiver<bool> {
         self.disk.full()
     }
 
-    /// Who writes this log, once that is known.
+    /// Returns the identity of the member that owns this log, if one has been stored.
     pub fn member(&self) -> Result<Option<MemberRecord>, Error> {
         read_meta(&self.disk, &self.sealer, "member")
     }
 
-    /// Says durably who writes this log.
+    /// Durably stores the identity of the member that owns this log.
     pub async fn set_member(&self, member: &MemberRecord) -> Result<(), Error> {
         let path = &self.disk.path;
         self.put("member", member.encode_to_vec()).await.map_err(|source| Error::file("write", path, source))
@@ -149,7 +151,8 @@ impl Log {
         written.await.map_err(|_| io::Error::other("the raft log's writer has stopped"))?
     }
 
-    /// Entries `start..end` from disk: the first ones of them that have together at most so many bytes, but one in any case.
+    /// Reads entries `start..end` from disk, up to `max_bytes` in total. The first entry is returned even if it exceeds
+    /// the limit.
     fn read_disk(&self, start: u64, end: u64, most: usize) -> Result<Vec<Entry>, Error> {
         let records = self.disk.read(|transaction| {
             let (mut records, mut bytes) = (Vec::new(), 0);
@@ -234,7 +237,7 @@ impl RaftLogReader<Types> for Log {
                 Bound::Excluded(index) => *index,
                 Bound::Unbounded => u64::MAX,
             };
-            // What is purged or truncated may still be on disk for a moment.
+            // Purged or truncated entries may still be on disk until the writer catches up.
             let start = start.max(memory.purged.map_or(0, |id| id.index + 1));
             let end = end.min(memory.last.map_or(0, |id| id.index + 1));
             if start >= end {
@@ -251,7 +254,7 @@ impl RaftLogReader<Types> for Log {
         Ok(entries)
     }
 
-    /// What a follower is sent at once: from disk or from memory.
+    /// Returns one replication batch, either from disk or from the cache.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let on_disk_before = self.memory().tail.keys().next().copied().unwrap_or(u64::MAX);
         if start < end.min(on_disk_before) {
@@ -291,7 +294,7 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    /// Nobody waits for this: it goes to disk with the next entries, and does not wake the writer before.
+    /// Does not wait for the disk or wake the writer. The position is written with the next entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let mut memory = self.memory();
         (memory.committed, memory.unsaved) = (committed, committed.or(memory.unsaved));

@@ -1,4 +1,4 @@
-//! The state machine as openraft sees it: hands entries to a [`Replica`] and writes its raft snapshots.
+//! openraft state machine adapter: applies entries to a [`Replica`] and writes its snapshots.
 
 use std::io;
 use std::sync::Arc;
@@ -17,12 +17,13 @@ use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types};
 use super::{Replica, Reply};
 use crate::error::Error;
 
-/// How long a raft snapshot waits for room on a full disk before it is tried again.
+/// Delay before retrying a snapshot write that failed because the disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
-/// A raft snapshot is put off until the entries since the last one are so many times as large, so that writing the state is a fixed share of
-/// the work however large it grows (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2).
+/// A snapshot is postponed until the entries logged since the last one are this many times its size. This keeps
+/// snapshotting a fixed share of the work, however large the state grows (Ongaro, "Consensus: Bridging Theory and
+/// Practice", 5.1.2).
 const EXPANSION: usize = 4;
-/// Bytes of a state that cost too little to count.
+/// State size in bytes up to which snapshots are cheap enough never to be postponed.
 const SMALL: usize = 256 << 10;
 
 pub struct Machine {
@@ -30,9 +31,9 @@ pub struct Machine {
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Arc<SnapshotStore>,
-    /// Bytes of the state in the last raft snapshot.
+    /// Size in bytes of the state in the last snapshot.
     size: Arc<AtomicUsize>,
-    /// Bytes of the entries since.
+    /// Total size in bytes of the entries applied since the last snapshot.
     logged: usize,
 }
 
@@ -49,7 +50,7 @@ impl Machine {
     }
 }
 
-/// A frozen state on its way to disk.
+/// A point-in-time copy of the state, ready to be written as a snapshot.
 pub struct Builder {
     state: Arc<dyn Fn() -> Vec<u8> + Send + Sync>,
     applied: Option<LogId>,
@@ -61,7 +62,7 @@ impl Builder {
     async fn write(&self) -> Result<SnapshotFile, Error> {
         let (state, applied, membership) = (self.state.clone(), self.applied, self.membership.clone());
         let snapshots = self.snapshots.clone();
-        // Encoding and fsync take long for a large state, and must not hold up entries.
+        // Encoding and fsync are slow for a large state and must not delay applying entries.
         let written = aside(move || snapshots.write(applied, &membership, &state())).await;
         written.map_err(|error| Error::Stopped { reason: format!("writing a raft snapshot: {error}") })?
     }
@@ -77,7 +78,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
                     return Ok(SnapshotOf::<Types, SnapshotFile> { meta, snapshot });
                 }
-                // An error would end Raft for good; the log goes on without a snapshot for a while.
+                // Returning an error would stop Raft permanently. Let the log grow without a snapshot for now.
                 Err(error) if error.is_full_disk() => {
                     tracing::warn!(%error, "raft snapshot put off");
                     Types::sleep(FULL_DISK_RETRY).await;
@@ -108,7 +109,7 @@ impl RaftStateMachine<Types> for Machine {
                 Payload::Normal(proposal) => {
                     self.logged = self.logged.saturating_add(proposal.0.len());
                     let applied = self.replica.apply(index, &proposal.0);
-                    // An entry that can't be understood is never skipped: this manager stops instead.
+                    // Never skip an entry that cannot be decoded. Stop this manager instead.
                     applied.map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?
                 }
                 Payload::Membership(membership) => {

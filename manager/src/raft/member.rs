@@ -1,4 +1,4 @@
-//! One manager's member of the Raft group.
+//! The local Raft node: this manager's member of the Raft group.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,49 +30,50 @@ use crate::metrics::RaftView;
 
 pub type OpenRaft = openraft::Raft<Types, Machine>;
 
-/// Most bytes of one entry.
+/// Maximum size of one log entry in bytes.
 pub const LARGEST_ENTRY: usize = 16 << 20;
-/// Room that changes leave on the disk, so that what Raft itself writes (votes, positions, a new leader's first entry) still fits
-/// when others fill it.
+/// Free disk space in bytes that proposals must leave. Raft's own writes (votes, positions, a new leader's first entry)
+/// then still succeed when other processes fill the disk.
 const RESERVE: u64 = 8 << 20;
-/// A disk with more room than this does not fill up between two looks.
+/// Free disk space in bytes above which the disk is assumed not to fill up between two checks.
 const PLENTY: u64 = 1 << 30;
-/// How long a look at such a disk is good for.
+/// How long a check that found ample free disk space stays valid.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a start may take.
+/// Maximum time for the Raft node to become ready at startup.
 const START: Duration = Duration::from_secs(60);
-/// A leader that most members have answered within this time was no other's follower then.
+/// A leader counts as confirmed if a quorum has acknowledged it within this time.
 const CONFIRMED: Duration = Duration::from_secs(1);
 
-/// Where and who.
+/// Settings for starting a Raft node.
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
-    /// The directory for the log, the raft snapshots and the key; made if missing.
+    /// Directory for the log, the snapshots and the encryption key. Created if missing.
     pub dir: PathBuf,
-    /// This node.
+    /// The ID of the local node.
     pub node: NodeId,
-    /// How other managers are spoken to.
+    /// Settings for connecting to other managers.
     pub peers: Peers,
-    /// The cluster whose other managers make this one a member; `None`: it makes its own.
+    /// The existing cluster to join; its managers add this node as a member. `None` creates a new cluster.
     pub joins: Option<ClusterId>,
-    /// What opens a key that is wrapped.
+    /// The unlock key, needed if the encryption key on disk is wrapped (autolock).
     pub unlock: Option<KeptKey>,
 }
 
-/// A manager as the Raft group knows it.
+/// A manager's membership in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its number.
+    /// The member's Raft ID.
     pub raft: u64,
-    /// Where it listens.
+    /// The member's listen address.
     pub address: String,
-    /// It votes; one that is brought up to date does not yet.
+    /// Whether the member is a voter. A learner that is still catching up is not.
     pub votes: bool,
-    /// It has answered the leader lately; only the leader knows, others say that all have.
+    /// Whether the member has responded to the leader recently. Only the leader tracks this; followers report `true`
+    /// for all members.
     pub answers: bool,
 }
 
-/// One manager's member of the Raft group.
+/// The local Raft node: this manager's member of the Raft group.
 pub struct Raft {
     raft: OpenRaft,
     rounds: Rounds,
@@ -82,14 +83,14 @@ pub struct Raft {
     dir: PathBuf,
     key: RaftKey,
     leadership: watch::Receiver<Leadership>,
-    /// When there was last plenty of room on the disk.
+    /// When a check last found ample free disk space.
     plenty: Mutex<Option<std::time::Instant>>,
     runtime: Option<Runtime>,
 }
 
 impl Drop for Raft {
     fn drop(&mut self) {
-        // A runtime must not be waited for on another one's threads.
+        // Blocking on a runtime's shutdown is not allowed on another runtime's threads.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -97,8 +98,8 @@ impl Drop for Raft {
 }
 
 impl Raft {
-    /// Starts the member, as the only one of a new group at the first start, and waits until `replica` has every entry that was
-    /// ever acknowledged.
+    /// Starts the Raft node and waits until `replica` has applied every acknowledged entry. On first start, creates a
+    /// single-member group unless the node is joining a cluster.
     pub async fn start(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -124,77 +125,79 @@ impl Raft {
         }
     }
 
-    /// The cluster that the log belongs to.
+    /// Returns the ID of the cluster that the log belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.key.cluster
     }
 
-    /// What this manager alone knows.
+    /// Returns this manager's data encryption key, which no other node knows.
     pub fn secret(&self) -> &[u8] {
         self.key.secret()
     }
 
-    /// Keeps the key of everything on disk wrapped by this one from now on, or plain.
+    /// Rewrites the encryption key file, wrapped with the given unlock key, or unwrapped if the key is `None`.
     pub fn lock(&self, with: Option<&KeptKey>) -> Result<(), Error> {
         self.key.keep(&self.dir, with)
     }
 
-    /// Seals this node's own key with that of everything on disk, which is locked with it.
+    /// Encrypts this node's private key with the data encryption key, so that autolock protects both.
     pub fn seal_node_key(&self, plain: &[u8]) -> Result<Vec<u8>, RecordFlaw> {
         self.key.sealer()?.seal(Place::NodeKey, plain)
     }
 
-    /// Whether this manager leads, and changes of that.
+    /// Returns a watch of this manager's Raft role.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// This manager's number.
+    /// Returns this manager's Raft ID.
     pub fn id(&self) -> u64 {
         *self.raft.node_id()
     }
 
-    /// What other managers ask.
+    /// Returns the gRPC service that handles Raft requests from other managers.
     pub fn service(&self) -> PeerApi {
         PeerApi::new(self.raft.clone(), self.directory.clone(), self.snapshots.clone())
     }
 
-    /// Who is in the group.
+    /// Returns the members of the Raft group.
     pub fn members(&self) -> Vec<Member> {
         group::members(&self.raft.metrics().borrow_watched())
     }
 
-    /// What all members know of the log; `None` while one has not answered this one yet. Only the leader asks all.
+    /// Returns the highest feature level that all members support, or `None` if some member has not reported its level
+    /// yet. Only the leader contacts every member.
     pub fn level(&self) -> Option<u32> {
         let own = self.id();
         let level = |id| if id == own { Some(self.directory.level) } else { self.directory.level_of(id) };
         self.members().iter().try_fold(self.directory.level, |least, member| Some(least.min(level(member.raft)?)))
     }
 
-    /// Changes of that, but for those of the members.
+    /// Returns a watch that fires when a peer reports a new feature level. Membership changes do not trigger it.
     pub fn levels(&self) -> watch::Receiver<u64> {
         self.directory.learnt()
     }
 
-    /// Members that have not answered lately; only the leader knows.
+    /// Returns the Raft IDs of members that have not responded recently. Only the leader tracks this.
     pub fn unreachable(&self) -> Vec<u64> {
         self.members().iter().filter(|member| !member.answers).map(|member| member.raft).collect()
     }
 
-    /// Whether most members have confirmed lately that this one leads: one that is cut off goes on believing it for a while.
+    /// Returns whether a quorum has recently confirmed this node as leader. A partitioned leader still considers itself
+    /// the leader for a while.
     pub fn is_confirmed(&self) -> bool {
         let metrics = self.raft.metrics();
         let acknowledged = metrics.borrow_watched().last_quorum_acked;
         is_alone(&self.raft) || acknowledged.is_some_and(|at| at.elapsed() < CONFIRMED)
     }
 
-    /// Whether this one leads for certain, so that what it has applied is all that anybody was told. It is if most members
-    /// have said so lately, as heartbeats have them do all the time; else they are waited for.
+    /// Returns whether this node is certainly the leader, so that its state includes every acknowledged write. Regular
+    /// heartbeats normally provide the confirmation; otherwise this waits for a quorum to respond.
     pub async fn confirm(&self) -> bool {
         self.raft.get_read_linearizer(confirmation()).await.is_ok()
     }
 
-    /// How it stands, for who watches.
+    /// Returns the current Raft status, for metrics.
     pub fn view(&self) -> RaftView {
         let unreachable = self.unreachable().len();
         let metrics = self.raft.metrics();
@@ -214,32 +217,33 @@ impl Raft {
         }
     }
 
-    /// Makes another manager a member that does not vote yet.
+    /// Adds another manager to the group as a learner (a non-voting member).
     pub async fn add_learner(&self, id: u64, address: String) -> Result<(), Error> {
         group::add_learner(&self.raft, id, address).await
     }
 
-    /// Lets a member vote once it is up to date; an error until then.
+    /// Promotes a learner to a voter. Fails until the learner has caught up with the log.
     pub async fn promote(&self, id: u64) -> Result<(), Error> {
         group::promote(&self.raft, id).await
     }
 
-    /// Says where a member listens now.
+    /// Updates a member's listen address.
     pub async fn set_address(&self, id: u64, address: String) -> Result<(), Error> {
         group::set_address(&self.raft, id, address).await
     }
 
-    /// Ends a membership.
+    /// Removes a member from the Raft group.
     pub async fn remove(&self, id: u64) -> Result<(), Error> {
         group::remove(&self.raft, id).await
     }
 
-    /// Has one of these lead, if one can; whether another one does.
+    /// Tries to transfer leadership to one of the members in `to`. Returns whether another member is now the leader.
     pub async fn hand_over(&self, to: &[u64]) -> bool {
         group::hand_over(&self.raft, to).await
     }
 
-    /// Has `entry` applied by every manager; the reply is this one's, once the entry is on a majority's disks.
+    /// Replicates `entry` to all managers. Returns the local state machine's reply once a quorum has persisted the
+    /// entry.
     pub async fn propose(&self, entry: Vec<u8>) -> Result<Reply, Error> {
         if entry.len() > LARGEST_ENTRY {
             return Err(Error::TooLarge { size: entry.len(), limit: LARGEST_ENTRY });
@@ -250,9 +254,10 @@ impl Raft {
         }
         let mut full = self.log.disk_full();
         let written = tokio::select! {
-            // What Raft has taken it carries out, even if the caller goes away.
+            // A proposal that Raft has accepted is processed even if the caller is cancelled.
             written = self.rounds.propose(Proposal(entry.into())) => Some(written),
-            // The entry waits in memory for room, and may yet be made: an error now is better than silence.
+            // The entry stays in memory until there is disk space and may still be committed. Failing now is better
+            // than hanging.
             Ok(_) = full.wait_for(|full| *full) => None,
         };
         match written {
@@ -262,13 +267,13 @@ impl Raft {
         }
     }
 
-    /// What has ended Raft, which says more than that it has ended.
+    /// Returns an error with the fatal cause that stopped Raft, falling back to `reason`.
     async fn why_stopped(&self, reason: String) -> Error {
         let fatal = self.raft.is_initialized().await.err();
         Error::Stopped { reason: fatal.map_or(reason, |fatal| fatal.to_string()) }
     }
 
-    /// Whether so many bytes are free, which is at most [`PLENTY`].
+    /// Returns whether at least `needed` bytes of disk space are free. `needed` must not exceed [`PLENTY`].
     fn has_room(&self, needed: u64) -> Result<bool, Error> {
         let mut plenty = self.plenty.lock().unwrap_or_else(PoisonError::into_inner);
         if plenty.is_some_and(|at| at.elapsed() < LOOK) {
@@ -279,7 +284,8 @@ impl Raft {
         Ok(free >= needed)
     }
 
-    /// Why nothing can be proposed: the disk is full, unless another member leads then, which may have room.
+    /// Handles a full disk by trying to transfer leadership, since another member may have space. Returns `NotLeader`
+    /// if the transfer succeeds and `DiskFull` otherwise.
     async fn no_room(&self, needed: u64) -> Error {
         if self.step_down().await {
             tracing::warn!(path = %self.dir.display(), "the disk is full: another manager leads");
@@ -288,13 +294,13 @@ impl Raft {
         Error::DiskFull { path: self.dir.clone(), free: free_bytes(&self.dir).unwrap_or(0), needed }
     }
 
-    /// Has any other member lead that can; whether one does.
+    /// Tries to transfer leadership to any other member. Returns whether another member is now the leader.
     async fn step_down(&self) -> bool {
         let all: Vec<u64> = self.members().iter().map(|member| member.raft).collect();
         self.hand_over(&all).await
     }
 
-    /// Ends Raft and closes the log.
+    /// Steps down as leader, stops Raft and closes the log.
     pub async fn shutdown(&self) {
         self.step_down().await;
         if let Err(error) = self.raft.shutdown().await {
@@ -303,20 +309,20 @@ impl Raft {
         self.log.close().await;
     }
 
-    /// Proposes even when the disk has no room to spare.
+    /// Proposes an entry without checking for free disk space.
     #[cfg(test)]
     pub async fn propose_regardless(&self, entry: Vec<u8>) -> Result<Reply, Error> {
         let written = self.raft.client_write(Proposal(entry.into())).await;
         written.map(|response| response.data).map_err(group::write_error)
     }
 
-    /// Whether writes wait for room on the disk.
+    /// Returns a watch that is `true` while writes are blocked by a full disk.
     #[cfg(test)]
     pub fn disk_full(&self) -> watch::Receiver<bool> {
         self.log.disk_full()
     }
 
-    /// Has a raft snapshot written now.
+    /// Triggers a snapshot, waits for it and returns its last log index.
     #[cfg(test)]
     pub async fn snapshot_now(&self) -> Option<u64> {
         self.raft.trigger().snapshot().await.unwrap();
@@ -336,26 +342,27 @@ pub(super) fn config() -> Config {
     Config {
         cluster_name: "orca".into(),
         heartbeat_interval: HEARTBEAT_MS,
-        // Others look for a leader after the longer timeout and one of their own.
+        // A follower starts an election after the maximum timeout plus its own random timeout.
         election_timeout_min: 400,
         election_timeout_max: 700,
         enable_pre_vote: Some(true),
-        // A leader whose power went may lack entries that others have of it. Were it to lead on in the same term, it would give
-        // their numbers to others.
+        // After a power failure, a leader may lack entries that it already sent to followers. If it resumed in the same
+        // term, it would reuse their indexes for different entries.
         enable_leader_restore: Some(false),
-        // One that comes back with an older disk is brought up to date, and takes nobody with it.
+        // A member that returns with an older disk is caught up again instead of stopping the leader.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(5_000),
         max_in_snapshot_log_to_keep: 1_000,
-        // For each MiB of one.
+        // Per MiB of snapshot.
         install_snapshot_timeout: 10_000,
-        // Turned on for who may have to stand for election.
+        // Enabled later on nodes that may have to start an election.
         enable_tick: false,
         ..Config::default()
     }
 }
 
-/// Most members have answered so lately that they cannot have elected another one since; if not, they are asked at once.
+/// Returns the options for confirming leadership. A quorum must have responded so recently that it cannot have elected
+/// another leader since. Otherwise heartbeats are sent immediately.
 pub(super) fn confirmation() -> LinearizerOption {
     LinearizerOption::new(None, true)
 }
@@ -370,7 +377,7 @@ async fn run(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, E
     let flaw = |flaw: RecordFlaw| Error::Key { path: dir.join(super::key::FILE), reason: flaw.to_string() };
     let sealer = Arc::new(key.sealer().map_err(flaw)?);
     let snapshots = Arc::new(SnapshotStore::new(&dir, sealer.clone())?);
-    // Damage is told before Raft begins.
+    // Report a corrupt snapshot before Raft starts.
     snapshots.current()?;
     let log = Log::open(&dir, sealer)?;
     let id = member_id(&log, &log_path, node).await?;
@@ -399,7 +406,8 @@ pub(super) fn make_dir(dir: &Path) -> Result<(), Error> {
     made.map_err(|source| Error::file("make", dir, source))
 }
 
-/// This manager's number; drawn at the first start. The same number with an empty log would let it vote twice in one term.
+/// Returns this manager's Raft ID, generating a random one on first start. Reusing an ID with an empty log would let
+/// the manager vote twice in one term.
 pub(super) async fn member_id(log: &Log, path: &Path, node: NodeId) -> Result<u64, Error> {
     if let Some(MemberRecord { id, node: found }) = log.member()? {
         if found != node.to_string() {
@@ -421,7 +429,7 @@ async fn start_openraft(network: Network, log: &Log, machine: Machine, joins: bo
     let raft = OpenRaft::new(id, config, network, log.clone(), machine).await.map_err(|error| stopped(&error))?;
     let is_member = raft.is_initialized().await.map_err(|error| stopped(&error))?;
     if joins && (!is_member || !is_alone(&raft)) {
-        // Others have the leader, and everything that this one lacks: there is nothing to wait for.
+        // The leader and the missing entries come from other managers, so there is nothing to wait for here.
         raft.runtime_config().tick(true);
         return Ok(raft);
     }
@@ -434,7 +442,7 @@ async fn start_openraft(network: Network, log: &Log, machine: Machine, joins: bo
         raft.runtime_config().tick(true);
     }
     let recovered = raft.wait_for_recovery(Some(START)).await;
-    // What ended Raft says more than that it ended.
+    // If Raft has stopped, its fatal error is more useful than the timeout.
     if let Err(fatal) = &raft.metrics().borrow_watched().running_state {
         return Err(stopped(fatal));
     }

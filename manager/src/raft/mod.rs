@@ -1,12 +1,18 @@
-//! Raft: makes one order of all changes and keeps it on disk. openraft does the algorithm, and none of its types leave this
-//! room or reach the disk.
+//! Raft: orders all changes and persists them. openraft implements the algorithm, and none of its types leave this
+//! module or reach the disk.
 //!
-//! - [`Raft`]: one manager's member, on threads of its own so that no storm of other work delays it
+//! - [`Raft`]: this manager's Raft member. It runs on dedicated threads, so that other load cannot delay it
 //! - [`Replica`]: the state machine that entries are applied to
-//! - `log`, `disk`, `intake`, `writer`: the log in redb, with group commit · `snapshot`, `machine`: raft snapshots
-//! - `rounds`: proposals that go together · `group`: members that come and go · `rebuild`: logs that go on with one member
-//! - `runtime`: what it all runs on · `simulated`: the same files once more, on a virtual clock
-//! - `record`: what is written · `seal`, `key`: how it is encrypted · `network`, `pace`, `directory`, `service`, `wire`: other managers
+//! - `log`, `disk`, `intake`, `writer`: the log in redb, with group commit
+//! - `snapshot`, `machine`: Raft snapshots
+//! - `rounds`: proposal batching
+//! - `group`: membership changes
+//! - `rebuild`: recovery of a log as a single-member cluster
+//! - `runtime`: the async runtime
+//! - `simulated`: the same source files, compiled against a virtual clock
+//! - `record`: the on-disk record format
+//! - `seal`, `key`: encryption at rest
+//! - `network`, `pace`, `directory`, `service`, `wire`: communication with other managers
 
 mod appends;
 mod directory;
@@ -49,23 +55,23 @@ pub use wire::FORMAT as MESSAGE_FORMAT;
 use crate::state::Refusal;
 use crate::store::Applied;
 
-/// What came of an entry.
+/// The result of applying a log entry.
 #[derive(Debug, Clone)]
 pub enum Reply {
-    /// An entry of Raft's own.
+    /// The entry is internal to Raft and has no command.
     Nothing,
-    /// The change was made.
+    /// The change was applied.
     Applied(Box<Applied>),
-    /// The state machine refused it; nothing was changed.
+    /// The state machine rejected the change, and nothing was modified.
     Refused(Refusal),
 }
 
 /// The replicated state machine.
 pub trait Replica: Send + Sync + 'static {
-    /// Applies the entry at `index` of the log. An error means that this release doesn't understand it, and ends Raft.
+    /// Applies the log entry at `index`. An error means that this release cannot decode the entry, and stops Raft.
     fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, String>;
-    /// The state as it is now, to be encoded later on another thread.
+    /// Captures the current state. The returned function encodes it, and can be called later on another thread.
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
-    /// Replaces the state by one that [`freeze`](Self::freeze) has given.
+    /// Replaces the state with one encoded by [`freeze`](Self::freeze).
     fn restore(&mut self, state: &[u8]) -> Result<(), String>;
 }

@@ -1,4 +1,4 @@
-//! How managers reach each other: mutual TLS, one connection a peer, made anew by itself.
+//! Raft transport between managers: mutual TLS, with one connection per peer client that reconnects automatically.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ use super::wire::{
     AppendAnswer, AppendMessage, FORMAT, SnapshotAnswer, SnapshotMessage, TransferMessage, VoteAnswer, VoteMessage,
 };
 
-/// How this manager speaks to the others; `None` while it is alone.
+/// Settings for connecting to other managers. The TLS configuration is `None` on a standalone manager.
 #[derive(Debug, Clone)]
 pub struct Peers {
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
@@ -43,45 +43,45 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// With this configuration, or the newer one by then, from where this manager listens (`ADDRESS:PORT`) or will; as one that knows this
-    /// of the log, which is [`api::levels::LEVEL`] or less.
+    /// Creates the settings from watches of the TLS configuration and of this manager's current or future listen
+    /// address (`ADDRESS:PORT`). `level` is this manager's feature level, at most [`api::levels::LEVEL`].
     pub fn new(tls: watch::Receiver<Option<Arc<ClientConfig>>>, own: watch::Receiver<String>, level: u32) -> Self {
         Self { tls, own, level }
     }
 
-    /// For a manager that is alone.
+    /// Returns the settings for a standalone manager.
     pub fn none() -> Self {
         Self::new(watch::channel(None).1, watch::channel(String::new()).1, api::levels::LEVEL)
     }
 
-    /// What this manager knows of the log.
+    /// Returns this manager's feature level.
     pub fn level(&self) -> u32 {
         self.level
     }
 
-    /// The configuration.
+    /// Returns a watch of the TLS client configuration.
     pub fn tls(&self) -> watch::Receiver<Option<Arc<ClientConfig>>> {
         self.tls.clone()
     }
 }
 
-/// Connects.
+/// The factory that openraft uses to create a client for each peer.
 pub struct Network {
-    /// This manager's number.
+    /// This manager's Raft ID.
     pub id: u64,
-    /// How it speaks.
+    /// Connection settings shared by all peer clients.
     pub peers: Peers,
-    /// Where others are.
+    /// The addresses of the other managers.
     pub directory: Arc<Directory>,
 }
 
-/// One other manager.
+/// A Raft client for one other manager.
 pub struct Peer {
     id: u64,
     target: u64,
     peers: Peers,
     directory: Arc<Directory>,
-    /// The connection, and to where.
+    /// The gRPC client and the address it is connected to.
     client: Option<(SocketAddr, RaftClient<Channel>)>,
     appends: Appends,
 }
@@ -89,7 +89,8 @@ pub struct Peer {
 impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
-    /// openraft asks for one each for entries, heartbeats and raft snapshots: each has its own connection, and none waits for another.
+    /// openraft creates separate clients for entries, heartbeats and snapshots. Each client has a separate connection,
+    /// so they do not block each other.
     async fn new_client(&mut self, target: u64, address: &Address) -> Peer {
         self.directory.list(target, &address.0);
         let (peers, directory) = (self.peers.clone(), self.directory.clone());
@@ -106,7 +107,7 @@ impl Peer {
         RaftMessage { format: FORMAT, target: self.target, body, sender: self.id, address, level }
     }
 
-    /// The connection to where the other one is now.
+    /// Returns a client for the peer's current address, reconnecting if the address has changed.
     fn client(&mut self) -> Option<RaftClient<Channel>> {
         let address = self.directory.address(self.target)?;
         if self.client.as_ref().is_none_or(|(at, _)| *at != address) {
@@ -215,7 +216,7 @@ impl RaftNetworkV2<Types> for Peer {
         let messages = std::iter::once(head).chain(chunks).inspect(move |_| taken.send_modify(|left| *left -= 1));
         let stream = futures::stream::iter(messages);
         let call = |mut client: RaftClient<Channel>, _| async move { client.snapshot(stream).await };
-        // However long all of it takes.
+        // No overall timeout: the transfer is aborted only if it stalls.
         let sent = self.call::<SnapshotAnswer, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
         tokio::select! {
             answer = sent => match answer {

@@ -1,5 +1,5 @@
-//! When another manager is sent something, and how long it may take with it. Over a slow link that is long, and what
-//! was cut off would begin anew, for ever.
+//! Pacing and timeouts for Raft RPCs. Timeouts must allow for slow links, or an interrupted transfer would restart
+//! forever.
 
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use super::rounds::SIBLINGS;
 use super::runtime::Runtime;
 use super::types::Types;
 
-/// How long it may take to write a raft snapshot to its disk and to restore it.
+/// Maximum time for a follower to write a received snapshot to disk and restore it.
 const RESTORE: Duration = Duration::from_secs(300);
-/// How long word of a commit waits for entries to ride with.
+/// How long a commit notification waits for new entries that it can be sent with.
 const RIDE: Duration = Duration::from_millis(20);
 
-/// openraft tells each commit in a message of its own. Where many propose, the next entries come soon and tell it too, which halves the
-/// messages.
+/// Merges commit notifications into the next append request under load. openraft sends each commit in a separate
+/// message. With many concurrent proposals, the next entries follow soon and include the commit index, so merging
+/// halves the message count.
 pub fn spared(
     requests: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin {
@@ -35,17 +36,19 @@ pub fn spared(
     }))
 }
 
-/// For entries of so many bytes: it gets them at 2 Mbit/s or more, and writes them to its disk. openraft's own time is for heartbeats.
+/// Returns the timeout for an append request of `bytes` bytes. It allows for a 2 Mbit/s link and the follower's disk
+/// write. openraft's own timeout only suits heartbeats.
 pub fn patience(bytes: usize) -> Duration {
     Duration::from_secs(5 + (bytes as u64 >> 18))
 }
 
-/// Returns when it has taken none of the messages that are `left` for so long, or does not answer after the last one.
+/// Completes when a snapshot transfer stalls: the count of `remaining` messages does not change for `timeout`, or the
+/// follower does not respond in time after the last message.
 pub async fn stands_still(mut left: watch::Receiver<usize>, patience: Duration) {
     while *left.borrow_and_update() > 0 {
         match Runtime::timeout(patience, left.changed()).await {
             Ok(Ok(())) => {}
-            // It wants no more of them, and says why.
+            // The follower closed the stream. Its response gives the reason.
             Ok(Err(_)) => break,
             Err(_) => return,
         }

@@ -1,4 +1,4 @@
-//! Logs that go on with one member: a new one with a given state, and one whose other members are lost.
+//! Single-member recovery: creates a new Raft log from a given state, or rewrites a log whose other members are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,7 +32,8 @@ fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error + '_ {
     move |source| Error::file("write", path, source)
 }
 
-/// Makes a directory whose log begins behind a raft snapshot of `state`, which is told the member's number.
+/// Creates a Raft directory whose log starts after a snapshot. `state` receives the new member's Raft ID and returns
+/// the encoded state for the snapshot.
 pub async fn found(
     dir: &Path,
     cluster: ClusterId,
@@ -57,8 +58,8 @@ pub async fn found(
     written
 }
 
-/// Goes on alone: the log gets `entry`, and then a membership of this member only. `entry` is told the member's number. Everything that is
-/// in the log counts, as it would if this member had been elected.
+/// Turns the log into that of a single-member group by appending `entry` and then a membership with only this member.
+/// `entry` receives the member's Raft ID. All existing entries count as committed, as if this member had been elected.
 pub async fn refound(
     dir: &Path,
     node: NodeId,
@@ -78,7 +79,8 @@ pub async fn refound(
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
         let leader_id = LeaderId::new(term, id);
         let at = |index| LogId { leader_id, index };
-        // A leader that has the second in force has the first in its state, and asks no lost member back.
+        // In this order, a leader that uses the new membership already has the first entry in its state, so it does not
+        // re-add the lost members.
         let entries = [
             Entry { log_id: at(last.index + 1), payload: Payload::Normal(Proposal(entry(id)?.into())) },
             Entry { log_id: at(last.index + 2), payload: Payload::Membership(only(id, address)?) },

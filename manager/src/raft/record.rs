@@ -1,5 +1,5 @@
-//! What stands in the log and in raft snapshots, before it is sealed: protobuf messages of our own, so that the disk format
-//! never follows a library's types. Field numbers are never reused.
+//! Plaintext format of log and snapshot records. Orca defines these protobuf messages itself, so that the disk format
+//! does not depend on a library's types. Field numbers are never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use prost::Message;
 use super::types::{Address, Entry, LeaderId, LogId, Membership, Payload, Proposal, StoredMembership, Vote};
 use crate::error::RecordFlaw;
 
-/// One log entry; its index is the key that it is stored under.
+/// A log entry. Its index is not included, because it is the storage key.
 #[derive(Clone, PartialEq, Message)]
 pub struct EntryRecord {
     #[prost(uint64, tag = "1")]
@@ -25,17 +25,17 @@ enum PayloadRecord {
     /// A new leader's first entry.
     #[prost(bool, tag = "3")]
     Blank(bool),
-    /// For the state machine.
+    /// An entry for the state machine.
     #[prost(bytes, tag = "4")]
     Proposal(Vec<u8>),
     #[prost(message, tag = "5")]
     Membership(MembershipRecord),
 }
 
-/// Who votes and who is known.
+/// The voters of the group and the addresses of all its members.
 #[derive(Clone, PartialEq, Message)]
 pub struct MembershipRecord {
-    /// One set of voters, two while they change.
+    /// One set of voters, or two during a membership change (joint consensus).
     #[prost(message, repeated, tag = "1")]
     configs: Vec<VotersRecord>,
     #[prost(btree_map = "uint64, string", tag = "2")]
@@ -48,7 +48,7 @@ struct VotersRecord {
     voters: Vec<u64>,
 }
 
-/// Position in the log.
+/// A position in the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LogIdRecord {
     #[prost(uint64, tag = "1")]
@@ -59,7 +59,7 @@ pub struct LogIdRecord {
     index: u64,
 }
 
-/// What this manager has voted for.
+/// The vote that this manager has cast.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct VoteRecord {
     #[prost(uint64, tag = "1")]
@@ -70,34 +70,34 @@ pub struct VoteRecord {
     committed: bool,
 }
 
-/// Who writes this log.
+/// The identity of the member that owns a log.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberRecord {
-    /// Raft's number for this manager; a wiped one comes back under another.
+    /// This manager's Raft ID. A manager whose data was wiped rejoins with a new ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The node's id.
+    /// The ID of the node that runs this manager.
     #[prost(string, tag = "2")]
     pub node: String,
 }
 
-/// The first record of a raft snapshot.
+/// The header record of a Raft snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotRecord {
-    /// Sixteen random bytes that the chunks are bound to.
+    /// Sixteen random bytes that bind the chunks to this snapshot.
     #[prost(bytes = "vec", tag = "1")]
     pub nonce: Vec<u8>,
-    /// The last entry that is in the state.
+    /// The last log entry included in the snapshot.
     #[prost(message, optional, tag = "2")]
     pub last: Option<LogIdRecord>,
-    /// Where the membership was decided.
+    /// The log position of the membership entry.
     #[prost(message, optional, tag = "3")]
     pub membership_at: Option<LogIdRecord>,
     #[prost(message, optional, tag = "4")]
     pub membership: Option<MembershipRecord>,
 }
 
-/// Decodes a message; bytes that are none are a flaw.
+/// Decodes a protobuf message, returning [`RecordFlaw::Content`] if the bytes are invalid.
 pub fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, RecordFlaw> {
     M::decode(bytes).map_err(|error| RecordFlaw::Content(error.to_string()))
 }
@@ -115,14 +115,14 @@ impl From<&Entry> for EntryRecord {
 }
 
 impl EntryRecord {
-    /// The entry at `index`.
+    /// Converts the record into the log entry at `index`.
     pub fn into_entry(self, index: u64) -> Result<Entry, RecordFlaw> {
         let Self { term, leader, payload } = self;
         let payload = match payload {
             Some(PayloadRecord::Blank(_)) => Payload::Blank,
             Some(PayloadRecord::Proposal(bytes)) => Payload::Normal(Proposal(bytes.into())),
             Some(PayloadRecord::Membership(membership)) => Payload::Membership(membership.try_into()?),
-            // A kind of entry that a newer release has: skipping it would part the managers' states.
+            // An entry type from a newer release. Skipping it would make the managers' states diverge.
             None => return Err(RecordFlaw::Content("an entry of a kind that this release does not know".into())),
         };
         Ok(Entry { log_id: LogId { leader_id: LeaderId::new(term, leader), index }, payload })
@@ -147,7 +147,7 @@ impl TryFrom<MembershipRecord> for Membership {
             record.configs.into_iter().map(|config| config.voters.into_iter().collect()).collect();
         let nodes: BTreeMap<u64, Address> =
             record.addresses.into_iter().map(|(id, address)| (id, Address(address))).collect();
-        // openraft's initial membership has no voters, which its own constructor refuses.
+        // openraft's initial membership has no voters, which `Membership::new` rejects.
         if configs.is_empty() && nodes.is_empty() {
             return Ok(Self::default());
         }
@@ -180,7 +180,7 @@ impl From<VoteRecord> for Vote {
 }
 
 impl SnapshotRecord {
-    /// A header for a snapshot of the state after `last`.
+    /// Creates the header for a snapshot that includes all entries up to `last`.
     pub fn new(nonce: [u8; 16], last: Option<LogId>, membership: &StoredMembership) -> Self {
         Self {
             nonce: nonce.to_vec(),
@@ -190,7 +190,7 @@ impl SnapshotRecord {
         }
     }
 
-    /// The membership that it holds.
+    /// Returns the membership stored in the header.
     pub fn stored_membership(&self) -> Result<StoredMembership, RecordFlaw> {
         let membership = self.membership.clone().unwrap_or_default().try_into()?;
         Ok(StoredMembership::new(self.membership_at.map(Into::into), membership))
@@ -205,7 +205,7 @@ pub(super) mod tests {
         Entry { log_id: LogId { leader_id: LeaderId::new(3, 9), index }, payload }
     }
 
-    /// The plain bytes inside `golden/log-entry-1.bin`.
+    /// Returns the plaintext of `golden/log-entry-1.bin`.
     pub fn golden_entry() -> Vec<u8> {
         EntryRecord::from(&entry(7, Payload::Normal(Proposal((*b"hello").into())))).encode_to_vec()
     }

@@ -1,5 +1,5 @@
-//! Proposals go to Raft in rounds. Each round costs every manager messages and an fsync however little it carries, so what is proposed
-//! while one is on its way waits for the next. Who proposes alone waits for nothing.
+//! Proposal batching. Each batch costs every manager messages and an fsync regardless of its size, so proposals that
+//! arrive while a batch is in flight wait for the next one. A lone proposal is sent immediately.
 
 use std::time::Duration;
 
@@ -16,28 +16,30 @@ use super::runtime::Runtime;
 use super::types::{Proposal, Types};
 use crate::error::Error;
 
-/// So many proposals make a full round, and as many may wait for the next.
+/// Maximum number of proposals in a batch. Also the capacity of the queue.
 const MOST: usize = 256;
-/// How long a round holds up the next: over far links several are on their way, and one that finds no majority keeps nobody from being refused.
+/// Maximum time that a batch in flight delays the next one. This lets batches overlap on high-latency links, and a
+/// batch that cannot reach a quorum does not delay the rejection of later proposals.
 const PATIENCE: Duration = Duration::from_millis(10);
-/// Where so many propose at once, those who have just been answered are likely to come again, and are waited for so long (PostgreSQL's
-/// `commit_siblings` and `commit_delay`).
+/// With at least this many concurrent proposals, callers that just got a response are likely to propose again, so the
+/// batcher waits `COMMIT_DELAY` for them (PostgreSQL's `commit_siblings` and `commit_delay`).
 pub const SIBLINGS: usize = 5;
 const DELAY: Duration = Duration::from_millis(2);
 
 type Answer = oneshot::Sender<Result<Reply, Error>>;
 
-/// The queue before a member.
+/// A queue that submits proposals to the Raft node in batches.
 pub struct Rounds(mpsc::Sender<(Proposal, Answer)>);
 
 impl Rounds {
-    /// The queue, and what empties it for as long as it is there.
+    /// Returns the batcher and a future that drains its queue until the batcher is dropped.
     pub fn new(raft: openraft::Raft<Types, Machine>) -> (Self, impl Future<Output = ()>) {
         let (queue, waiting) = mpsc::channel(MOST);
         (Self(queue), run(raft, waiting))
     }
 
-    /// What came of a proposal. They enter the log in the order in which they came here, even if the caller goes away.
+    /// Submits a proposal and returns its result. Proposals enter the log in submission order, even if the caller is
+    /// cancelled.
     pub async fn propose(&self, proposal: Proposal) -> Result<Reply, Error> {
         let stopped = || write_error(Fatal::Stopped.into());
         let (answer, answered) = oneshot::channel();
@@ -63,7 +65,7 @@ async fn run(raft: openraft::Raft<Types, Machine>, mut waiting: mpsc::Receiver<(
     }
 }
 
-/// Tells each what came of its proposal.
+/// Sends each result to the caller that made the proposal.
 async fn answer(
     mut results: impl Stream<Item = Result<WriteResult<Types>, Fatal<Types>>> + Unpin,
     answers: Vec<Answer>,
@@ -71,7 +73,7 @@ async fn answer(
     for answer in answers {
         let Some(result) = results.next().await else { return };
         let result = result.map_err(RaftError::Fatal).and_then(|result| result.map_err(RaftError::APIError));
-        // Nobody may wait any more.
+        // The caller may have stopped waiting.
         let _ = answer.send(result.map(|written| written.response).map_err(write_error));
     }
 }

@@ -1,11 +1,12 @@
-//! What Raft runs on. Beside the log's writer, this is all that another runtime has to replace: the simulation does.
+//! The async runtime for Raft. To run on another runtime, as the simulation does, only this module and the log writer
+//! need replacing.
 
 use std::fmt;
 
-/// openraft's runtime.
+/// The async runtime that openraft runs on.
 pub type Runtime = openraft_rt_tokio::TokioRuntime;
 
-/// Does what blocks for long on a thread of its own.
+/// Runs blocking work on a separate thread.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, impl fmt::Display> {
     tokio::task::spawn_blocking(work).await
 }

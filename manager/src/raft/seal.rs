@@ -1,5 +1,6 @@
-//! Encryption at rest: [`sealed`](api::sealed) records whose place names the cluster too, so that a record moved elsewhere, or into
-//! another cluster, does not open. A cluster that writes more than 2^32 records has to rotate its key.
+//! Encryption at rest, built on [`api::sealed`]. A record's associated data includes its location and the cluster ID,
+//! so a record that is moved, or copied to another cluster, fails to decrypt. A cluster must rotate its key before it
+//! writes more than 2^32 records.
 
 use api::sealed;
 pub use api::sealed::KEY_LEN;
@@ -7,42 +8,42 @@ use model::ClusterId;
 
 use crate::error::RecordFlaw;
 
-/// Identifies one raft snapshot, so that chunks of two can't be mixed.
+/// A random snapshot identifier that prevents mixing chunks from different snapshots.
 pub type SnapshotNonce = [u8; 16];
 
-/// Where a record stands.
+/// The location of an encrypted record, authenticated as AEAD associated data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// The log entry of this index.
+    /// The log entry with this index.
     Log(u64),
-    /// The single value of this name.
+    /// The metadata value with this name.
     Meta(&'static str),
-    /// The first record of a raft snapshot.
+    /// The header record of a Raft snapshot.
     SnapshotHeader,
-    /// A part of a raft snapshot.
+    /// A chunk of a Raft snapshot.
     SnapshotChunk {
-        /// Which snapshot.
+        /// The nonce of the snapshot that the chunk belongs to.
         snapshot: SnapshotNonce,
-        /// Which part, from 0.
+        /// Zero-based chunk index.
         index: u64,
-        /// No part follows.
+        /// Whether this is the final chunk.
         last: bool,
     },
-    /// The key of all other records, in its file.
+    /// The data encryption key, wrapped in the key file.
     WrappedKey,
-    /// The node's own key, beside the log.
+    /// The node's private key, stored next to the log.
     NodeKey,
-    /// A plan, in a file of a user's.
+    /// A plan that a user saved to a file.
     Plan,
-    /// The first record of a backup.
+    /// The header record of a backup.
     BackupHeader,
-    /// A part of a backup.
+    /// A chunk of a backup.
     BackupChunk {
-        /// Which backup.
+        /// The nonce of the backup that the chunk belongs to.
         snapshot: SnapshotNonce,
-        /// Which part, from 0.
+        /// Zero-based chunk index.
         index: u64,
-        /// No part follows.
+        /// Whether this is the final chunk.
         last: bool,
     },
 }
@@ -78,29 +79,29 @@ fn part(data: &mut Vec<u8>, kind: &[u8], of: SnapshotNonce, index: u64, last: bo
     data.push(u8::from(last));
 }
 
-/// Seals and opens the records of one cluster.
+/// Encrypts and decrypts the records of one cluster.
 pub struct Sealer {
     sealer: sealed::Sealer,
     cluster: ClusterId,
 }
 
 impl Sealer {
-    /// A sealer with this key.
+    /// Creates a cipher for `cluster` from the key `secret`.
     pub fn new(secret: &[u8; KEY_LEN], cluster: ClusterId) -> Result<Self, RecordFlaw> {
         Ok(Self { sealer: sealed::Sealer::new(secret)?, cluster })
     }
 
-    /// Encrypts `plain` for `place`.
+    /// Encrypts `plain` and binds it to the location `aad`.
     pub fn seal(&self, place: Place, plain: &[u8]) -> Result<Vec<u8>, RecordFlaw> {
         Ok(self.sealer.seal(&place.associated_data(self.cluster), plain)?)
     }
 
-    /// Decrypts a record that stands in `place`.
+    /// Decrypts a record. Fails unless the record was encrypted for the location `aad` in this cluster.
     pub fn open(&self, place: Place, record: &[u8]) -> Result<Vec<u8>, RecordFlaw> {
         Ok(self.sealer.open(&place.associated_data(self.cluster), record)?)
     }
 
-    /// Sixteen random bytes that tell one raft snapshot from another.
+    /// Generates a random 16-byte identifier for a snapshot.
     pub fn snapshot_nonce(&self) -> Result<SnapshotNonce, RecordFlaw> {
         Ok(self.sealer.random_bytes()?)
     }

@@ -1,4 +1,4 @@
-//! What other managers ask of this one's member.
+//! gRPC handlers for Raft requests from other managers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,13 +21,13 @@ use super::wire::{
     check,
 };
 
-/// Longest state that is taken from another manager.
+/// Maximum size in bytes of a snapshot accepted from another manager.
 const STATE_MAX: u64 = 8 << 30;
-/// How long a manager that has started votes for nobody: some heartbeats, and their answers. A leader
-/// counts on those of before for less long.
+/// How long a manager rejects vote requests after startup: enough for several heartbeat round trips. This is longer
+/// than a leader relies on acknowledgements from before the restart.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// The service of this API.
+/// The Raft gRPC service that other managers call.
 #[derive(Clone)]
 pub struct PeerApi {
     raft: OpenRaft,
@@ -45,12 +45,13 @@ fn ended(error: impl std::fmt::Display) -> Status {
 }
 
 impl PeerApi {
-    /// Serves this member.
+    /// Creates the service for the local Raft node.
     pub fn new(raft: OpenRaft, directory: Arc<Directory>, snapshots: Arc<SnapshotStore>) -> Self {
         Self { raft, directory, started: Instant::now(), snapshots }
     }
 
-    /// What is in a message for this manager. An address may since be another one's.
+    /// Validates a message and returns its body. The target ID is checked because the address may previously have
+    /// belonged to another manager.
     fn body(&self, message: RaftMessage) -> Result<Vec<u8>, Status> {
         let RaftMessage { format, target, body, sender, address, level: _ } = message;
         check(format).map_err(Status::failed_precondition)?;
@@ -61,8 +62,9 @@ impl PeerApi {
         Ok(body)
     }
 
-    /// A vote may be for a log that lacks what this manager has once acknowledged and lost since: its disk may be an older one, restored. A
-    /// leader that lives brings it up to date first.
+    /// Rejects vote requests just after startup. This manager may have been restored from an older disk and lost
+    /// entries that it acknowledged, so it could vote for a candidate that lacks them. The delay lets a live leader
+    /// catch it up first.
     fn may_vote(&self) -> Result<(), Status> {
         match self.started.elapsed() < SILENCE {
             true => Err(Status::unavailable("this manager has just started, and does not vote yet")),

@@ -1,7 +1,8 @@
-//! Raft snapshots: one encrypted file, replaced as a whole.
+//! Raft snapshots, stored in one encrypted file that is replaced atomically.
 //!
-//! `"orcasnap" | length: u32 LE, sealed header | (length: u32 LE, sealed chunk)…`. A chunk holds at most 1 MiB of the state, and is
-//! bound to its snapshot, its index and whether it is the last, so that no chunk can be dropped, moved or mixed.
+//! Format: `"orcasnap" | length: u32 LE, encrypted header | (length: u32 LE, encrypted chunk)…`. A chunk holds at most
+//! 1 MiB of the state. It is bound to its snapshot, its index and a final-chunk flag, so chunks cannot be dropped,
+//! reordered or mixed between snapshots.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -16,21 +17,21 @@ use super::seal::{Place, Sealer};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::error::{Error, RecordFlaw};
 
-/// Name of the file in the raft directory.
+/// Name of the snapshot file in the Raft directory.
 pub const FILE: &str = "snapshot";
 const MAGIC: &[u8; 8] = b"orcasnap";
-/// Most bytes of the state in one piece, on disk and on the way to another manager.
+/// Maximum bytes of state per chunk, both on disk and when sent to another manager.
 pub const CHUNK: usize = 1 << 20;
-/// A sealed record is a little longer than its content; anything beyond is no chunk of ours.
+/// Maximum size of an encrypted record: one chunk plus encryption overhead. Anything larger is invalid.
 const LONGEST_RECORD: usize = CHUNK + 4096;
 
-/// The directory's raft snapshot.
+/// Storage for the snapshot in a Raft directory.
 pub struct SnapshotStore {
     path: PathBuf,
     sealer: Arc<Sealer>,
 }
 
-/// An open raft snapshot; it stays readable when a newer one takes its name.
+/// An open snapshot file. It stays readable after a newer snapshot replaces it.
 #[derive(Clone)]
 pub struct SnapshotFile {
     file: Arc<File>,
@@ -39,7 +40,7 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotStore {
-    /// The snapshot in `dir`, if any; drops what an interrupted write has left.
+    /// Opens the snapshot store in `dir` and removes any partial file left by an interrupted write.
     pub fn new(dir: &Path, sealer: Arc<Sealer>) -> Result<Self, Error> {
         let path = dir.join(FILE);
         let partial = path.with_extension("partial");
@@ -49,7 +50,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Writes `state` durably in place of the snapshot before.
+    /// Durably writes `state` as the new snapshot, replacing the previous one.
     pub fn write(
         &self,
         last: Option<LogId>,
@@ -59,20 +60,21 @@ impl SnapshotStore {
         let partial = self.path.with_extension("partial");
         let result = self.write_to(&partial, last, membership, state).and_then(|()| self.publish(&partial));
         if result.is_err() {
-            // The error to tell is the first one; a file that stays is removed at the next start.
+            // Report the original error. A leftover file is removed at the next startup.
             let _ = fs::remove_file(&partial);
         }
         result?;
         self.current()?.map(|(_, file)| file).ok_or_else(|| self.flaw(RecordFlaw::Truncated))
     }
 
-    /// Writes what another manager has sent; the file has no name, and goes with its last reader.
+    /// Writes a snapshot received from another manager. The file is unlinked, so it disappears when its last reader
+    /// closes it.
     pub fn receive(&self, meta: &SnapshotMeta, state: &[u8]) -> Result<SnapshotFile, Error> {
         let path = self.path.with_extension("received");
         let opened = self
             .write_to(&path, meta.last_log_id, &meta.last_membership, state)
             .and_then(|()| File::open(&path).map_err(|source| Error::file("open", &path, source)));
-        // The error to tell is the first one; a file that stays is overwritten by the next.
+        // Report the original error. A leftover file is overwritten by the next received snapshot.
         let _ = fs::remove_file(&path);
         Ok(SnapshotFile { file: Arc::new(opened?), path: self.path.clone(), sealer: self.sealer.clone() })
     }
@@ -103,7 +105,7 @@ impl SnapshotStore {
             out.write_all(&length.to_le_bytes()).and_then(|()| out.write_all(&sealed)).map_err(failed)
         };
         put(Place::SnapshotHeader, &header)?;
-        // An empty state still has one chunk, the last.
+        // An empty state still has one (final) chunk.
         let count = state.len().div_ceil(CHUNK).max(1);
         for index in 0..count {
             let chunk = &state[index * CHUNK..state.len().min((index + 1) * CHUNK)];
@@ -112,7 +114,7 @@ impl SnapshotStore {
         out.into_inner().map_err(|error| failed(error.into_error()))?.sync_all().map_err(failed)
     }
 
-    /// The newest raft snapshot and what it is of.
+    /// Returns the latest snapshot and its metadata, if there is one.
     pub fn current(&self) -> Result<Option<(SnapshotMeta, SnapshotFile)>, Error> {
         let file = match File::open(&self.path) {
             Ok(file) => file,
@@ -128,7 +130,7 @@ impl SnapshotStore {
     }
 }
 
-/// Reads a file from its own position, so that several readers of one open file don't disturb each other.
+/// A reader with a private offset, so that several readers can share one open file.
 struct Cursor<'a> {
     file: &'a File,
     at: u64,
@@ -143,14 +145,14 @@ impl Read for Cursor<'_> {
 }
 
 impl SnapshotFile {
-    /// What it is of.
+    /// Reads the snapshot's metadata.
     pub fn meta(&self) -> Result<SnapshotMeta, Error> {
         let (header, _) = self.header()?;
         let last_membership = header.stored_membership().map_err(|flaw| self.flaw(flaw))?;
         Ok(SnapshotMeta { last_log_id: header.last.map(Into::into), last_membership })
     }
 
-    /// The whole state in it.
+    /// Reads and decrypts the entire state.
     pub fn read(&self) -> Result<Vec<u8>, Error> {
         let (header, mut input) = self.header()?;
         let snapshot = header.nonce.as_slice().try_into().map_err(|_| self.flaw(RecordFlaw::Truncated))?;
@@ -163,7 +165,7 @@ impl SnapshotFile {
             state.extend(self.sealer.open(place, &sealed).map_err(|flaw| self.flaw(flaw))?);
             index += 1;
         }
-        // A file cut off right behind its header.
+        // The file was truncated right after its header.
         if index == 0 {
             return Err(self.flaw(RecordFlaw::Truncated));
         }
@@ -183,7 +185,7 @@ impl SnapshotFile {
         Ok((header, input))
     }
 
-    /// The next record, `None` at the end of the file.
+    /// Reads the next record. Returns `None` at the end of the file.
     fn record(&self, input: &mut impl Read) -> Result<Option<Vec<u8>>, Error> {
         let mut length = [0; 4];
         let first = input.read(&mut length).map_err(|error| self.cut(error))?;
@@ -259,7 +261,7 @@ mod tests {
         let path = dir.path().join(FILE);
         let whole = fs::read(&path).unwrap();
         assert!(read(dir.path(), 2).is_err(), "wrong key");
-        // The second chunk's record begins here; a cut right at it leaves only whole records.
+        // Offset of the second chunk's record. Truncating exactly here leaves only complete records.
         let boundary = whole.len() - (4 + 1 + 12 + 10 + 16);
         for length in [0, 4, 8, 10, 60, boundary - 1, boundary, boundary + 3, whole.len() - 1] {
             fs::write(&path, &whole[..length]).unwrap();

@@ -1,4 +1,4 @@
-//! The member with a small state machine of its own.
+//! Tests of the Raft node with a minimal state machine.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,7 +13,7 @@ use super::types::Types;
 use super::*;
 use crate::error::Error;
 
-/// Remembers every entry.
+/// A state machine that records every applied entry.
 #[derive(Clone, Default)]
 struct Entries(Arc<Mutex<Vec<String>>>);
 
@@ -125,7 +125,7 @@ async fn what_cannot_be_is_refused_by_name() {
     let (raft, _) = start(dir.path()).await;
     let error = raft.propose(vec![0; 17 << 20]).await.err().unwrap();
     assert!(matches!(error, Error::TooLarge { .. }));
-    // A second daemon on the same directory.
+    // A second daemon uses the same directory.
     assert!(matches!(start_error(dir.path(), 1).await, Error::InUse { .. }));
     raft.shutdown().await;
     assert!(matches!(start_error(dir.path(), 2).await, Error::OtherNode { .. }));
@@ -138,7 +138,7 @@ async fn damage_is_told_at_the_start() {
     raft.propose(b"x".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
-    // Another key: as if the file had been restored from the wrong backup.
+    // Replace the key, as if the file had been restored from the wrong backup.
     let path = dir.path().join(key::FILE);
     let text = std::fs::read_to_string(&path).unwrap();
     let other = text
@@ -192,7 +192,8 @@ async fn a_member_that_has_lost_the_others_goes_on_with_all_that_is_in_its_log()
     let id = raft.id();
     raft.shutdown().await;
     drop(raft);
-    // As a follower of three has it: the last entry may have been acknowledged, and nobody has told this one.
+    // Make the log look like that of a follower in a group of three. The last entry may have been acknowledged without
+    // this follower knowing.
     let key = RaftKey::load_or_create(dir.path(), true, None, None).unwrap();
     let mut log = Log::open(dir.path(), Arc::new(key.sealer().unwrap())).unwrap();
     let last = log.get_log_state().await.unwrap().last_log_id.unwrap();
@@ -216,7 +217,7 @@ async fn a_member_that_has_lost_the_others_goes_on_with_all_that_is_in_its_log()
     raft.propose(b"three".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
-    // Twice is no harm.
+    // Forcing a new cluster twice is harmless.
     refound().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), ["one", "two", "alone", "three", "alone"]);
@@ -240,7 +241,7 @@ async fn what_is_committed_is_known_after_an_orderly_end() {
     log.close().await;
 }
 
-/// Whether they are in memory or on disk: a follower on a slow link gets few at once, and one that is long by itself.
+/// Batches are limited both from memory and from disk, for followers on slow links. An oversized entry is sent alone.
 #[tokio::test]
 async fn followers_get_entries_in_small_portions() {
     use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -269,7 +270,7 @@ async fn followers_get_entries_in_small_portions() {
     }
 }
 
-/// A small file system of its own; unmounted however the test ends.
+/// A small dedicated tmpfs that is unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
@@ -280,7 +281,7 @@ impl SmallDisk {
         Self(dir)
     }
 
-    /// Takes all room but `left` bytes; removing the file gives it back.
+    /// Fills the disk until `left` bytes are free. Removing the returned file frees the space again.
     fn fill(&self, left: u64) -> std::path::PathBuf {
         let path = self.0.path().join("ballast");
         let stat = rustix::fs::statvfs(self.0.path()).unwrap();

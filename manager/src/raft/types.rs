@@ -1,4 +1,4 @@
-//! openraft's types with Orca's filled in. They stay inside this room.
+//! openraft's generic types instantiated for Orca. They are not used outside the `raft` module.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::Reply;
 use super::runtime::Runtime;
 
 openraft::declare_raft_types!(
-    /// The types of Orca's Raft.
+    /// The openraft type configuration for Orca.
     pub Types: D = Proposal, R = Reply, NodeId = u64, Node = Address, AsyncRuntime = Runtime
 );
 
@@ -22,12 +22,12 @@ pub type StoredMembership = alias::StoredMembershipOf<Types>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub type Payload = openraft::EntryPayload<Proposal, u64, Address>;
 
-/// What the state machine gets of a log entry: its encoded form.
+/// The encoded payload of a log entry, as passed to the state machine.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Arc<[u8]>);
 
 impl fmt::Debug for Proposal {
-    // Never the content: it may hold secrets.
+    // Never print the content: it may contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.0.len())
     }
@@ -39,6 +39,6 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// Where a manager listens for the others, `HOST:PORT`; empty while a cluster has only one.
+/// A manager's Raft listen address, `HOST:PORT`. Empty while the cluster has only one manager.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Address(pub String);

@@ -1,5 +1,5 @@
-//! What managers say to each other: messages of our own, as in the log, so that the wire never follows a library's types. Field
-//! numbers are never reused.
+//! Wire format of Raft messages between managers. As with the log, Orca defines these messages itself, so that the
+//! format does not depend on a library's types. Field numbers are never reused.
 
 use api::protocol::Versions;
 use openraft::raft::{
@@ -11,16 +11,16 @@ use super::record::{EntryRecord, LogIdRecord, MembershipRecord, VoteRecord};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::error::RecordFlaw;
 
-/// Version of the messages that this release writes: one that the release before reads. Another one is read first, and written by the
-/// release after that.
+/// The message format version that this release writes. The previous release must be able to read it, so a new version
+/// is readable for one release before it is written.
 pub const FORMAT: u32 = 1;
-/// Versions that it reads.
+/// The message format versions that this release can read.
 const READ: Versions = Versions { lowest: 1, highest: FORMAT };
 
-/// Refuses a message of a version that is not read here.
+/// Checks that this release can read messages of version `format`.
 ///
 /// # Errors
-/// Which of the two managers to upgrade.
+/// Returns a message that says which of the two managers to upgrade.
 pub fn check(format: u32) -> Result<(), String> {
     READ.agree("this manager", ("the other manager", Versions::told(format, 0))).map(drop)
 }
@@ -33,7 +33,7 @@ fn vote(record: Option<VoteRecord>) -> Result<Vote, RecordFlaw> {
     record.map(Into::into).ok_or_else(|| RecordFlaw::Content("the message has no vote".into()))
 }
 
-/// Entries for a follower.
+/// An AppendEntries request from the leader to a follower.
 #[derive(Clone, PartialEq, Message)]
 pub struct AppendMessage {
     #[prost(message, optional, tag = "1")]
@@ -84,7 +84,7 @@ impl TryFrom<AppendMessage> for AppendEntriesRequest<Types> {
     }
 }
 
-/// What a follower says to entries.
+/// A follower's response to an AppendEntries request.
 #[derive(Clone, PartialEq, Message)]
 pub struct AppendAnswer {
     #[prost(oneof = "AppendOutcome", tags = "1, 2, 3, 4")]
@@ -95,7 +95,7 @@ pub struct AppendAnswer {
 enum AppendOutcome {
     #[prost(bool, tag = "1")]
     Success(bool),
-    /// Up to here.
+    /// The follower accepted the entries only up to this position.
     #[prost(message, tag = "2")]
     Partial(Position),
     #[prost(bool, tag = "3")]
@@ -136,7 +136,7 @@ impl TryFrom<AppendAnswer> for AppendEntriesResponse<Types> {
     }
 }
 
-/// A candidate asks.
+/// A candidate's vote or pre-vote request.
 #[derive(Clone, PartialEq, Message)]
 pub struct VoteMessage {
     #[prost(message, optional, tag = "1")]
@@ -161,7 +161,7 @@ impl TryFrom<VoteMessage> for VoteRequest<Types> {
     }
 }
 
-/// A voter answers.
+/// A voter's response to a vote or pre-vote request.
 #[derive(Clone, PartialEq, Message)]
 pub struct VoteAnswer {
     #[prost(message, optional, tag = "1")]
@@ -186,7 +186,7 @@ impl TryFrom<VoteAnswer> for VoteResponse<Types> {
     }
 }
 
-/// What a raft snapshot is of; its chunks follow.
+/// The first message of a snapshot transfer, with the snapshot's metadata. The chunks follow.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotMessage {
     #[prost(message, optional, tag = "1")]
@@ -203,7 +203,7 @@ pub struct SnapshotMessage {
 }
 
 impl SnapshotMessage {
-    /// Of a snapshot.
+    /// Creates the header message for a snapshot of `length` bytes.
     pub fn new(vote: &Vote, meta: &SnapshotMeta, length: u64) -> Self {
         Self {
             vote: Some(vote.into()),
@@ -214,7 +214,7 @@ impl SnapshotMessage {
         }
     }
 
-    /// Who sends it, and what it is of.
+    /// Returns the sender's vote and the snapshot's metadata.
     pub fn open(self) -> Result<(Vote, SnapshotMeta), RecordFlaw> {
         let membership = self.membership.unwrap_or_default().try_into()?;
         let last_membership = StoredMembership::new(log_id(self.membership_at), membership);
@@ -222,7 +222,7 @@ impl SnapshotMessage {
     }
 }
 
-/// What a follower says to a raft snapshot.
+/// A follower's response to a snapshot transfer.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotAnswer {
     #[prost(message, optional, tag = "1")]
@@ -243,7 +243,7 @@ impl TryFrom<SnapshotAnswer> for SnapshotResponse<Types> {
     }
 }
 
-/// A leader hands over.
+/// A leader's request to transfer leadership to another member.
 #[derive(Clone, PartialEq, Message)]
 pub struct TransferMessage {
     #[prost(message, optional, tag = "1")]
@@ -273,7 +273,7 @@ impl TryFrom<TransferMessage> for TransferLeaderRequest<Types> {
 mod tests {
     use super::*;
 
-    /// Reads what managers of format 1 write, and writes it again as they do.
+    /// Decodes a format 1 message and asserts that encoding it again gives the same bytes.
     fn hold<M, T>(hex: &str) -> T
     where
         M: Message + Default + From<T>,

@@ -1,5 +1,5 @@
-//! The only thread that writes the log: it drains its queue into one transaction, so that whatever arrives during one fsync
-//! shares the next (group commit).
+//! The only thread that writes the log. It drains its queue into one transaction, so all writes that arrive during one
+//! fsync share the next one (group commit).
 
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
@@ -9,18 +9,19 @@ use tokio::sync::oneshot;
 use super::disk::{Disk, Durable, Write, finish};
 use crate::error::Error;
 
-/// Most entries in one transaction, so that the first of a long queue need not wait for the last.
+/// Maximum number of writes per transaction, so that the first write in a long queue does not wait for the last.
 const BATCH: usize = 8192;
-/// How long a full disk is left alone before the write is tried again.
+/// Delay before retrying a write that failed because the disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(500);
 
-/// The writer's queue.
+/// A handle for queueing writes to the log writer thread.
 pub struct Writer {
     queue: Mutex<mpsc::Sender<Write>>,
 }
 
 impl Writer {
-    /// Starts the thread. `flushed` is told the ticket of each append that can be read from disk, with all before it.
+    /// Starts the writer thread. `flushed` is called with an append's ticket once that append and all earlier ones can
+    /// be read from disk.
     pub fn start(disk: Arc<Disk>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
         let (queue, writes) = mpsc::channel();
         let run = move || run(&disk, &writes, &flushed);
@@ -35,11 +36,11 @@ impl Writer {
         queue.send(write).map_err(|_| std::io::Error::other("the raft log's writer has stopped"))
     }
 
-    /// Writes what is queued and closes the database.
+    /// Flushes queued writes and closes the database.
     pub async fn stop(&self) {
         let (done, stopped) = oneshot::channel();
         if self.send(Write::Stop(done)).is_ok() {
-            // An error means that the thread has ended already.
+            // An error means that the thread has already exited.
             let _ = stopped.await;
         }
     }
@@ -49,7 +50,7 @@ fn run(disk: &Disk, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
     let mut batch = Vec::new();
     while let Ok(first) = writes.recv() {
         collect(first, writes, &mut batch);
-        // Nobody waits for these: they ride in the next transaction instead of costing one.
+        // No caller waits for the committed position, so write it with the next transaction instead of starting one.
         if batch.iter().all(|write| matches!(write, Write::Committed(_))) {
             batch.drain(..batch.len() - 1);
             continue;
@@ -57,7 +58,7 @@ fn run(disk: &Disk, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
         let result = write_patiently(disk, &batch);
         if let Some(stopped) = finish(batch.drain(..), &result, flushed) {
             disk.close();
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = stopped.send(());
             break;
         }
@@ -73,7 +74,8 @@ fn collect(first: Write, writes: &mpsc::Receiver<Write>, batch: &mut Vec<Write>)
     }
 }
 
-/// A full disk is waited out, since failing the write would end Raft for good; other errors are returned.
+/// Writes `batch`, retrying while the disk is full because a failed write would stop Raft permanently. Other errors are
+/// returned.
 fn write_patiently(disk: &Disk, batch: &[Write]) -> Result<Durable, Error> {
     loop {
         let error = match disk.write(batch) {

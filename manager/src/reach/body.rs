@@ -1,4 +1,4 @@
-//! An answer's body that says what has happened when it breaks off, and keeps what it needs.
+//! Response body wrappers that end an interrupted stream with a gRPC status and keep the underlying connection alive.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -8,7 +8,8 @@ use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 
-/// `inner`, which comes from `origin`; `kept` goes with it.
+/// Wraps `inner` so that a stream error becomes an `ABORTED` status that names `origin`. `guard` is kept alive as long
+/// as the body.
 pub fn guarded<K: Send + Unpin + 'static>(inner: Body, origin: String, kept: K) -> Body {
     Body::new(Guarded { inner, origin, done: false, _kept: kept })
 }
@@ -34,7 +35,7 @@ impl<K: Unpin> http_body::Body for Guarded<K> {
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
         let Some(Err(error)) = frame else { return Poll::Ready(frame) };
         self.done = true;
-        // A stream that ends without a status says nothing to its reader.
+        // A stream that ends without a gRPC status gives the client no reason.
         let lost = format!("the connection to {} broke off: {}", self.origin, error.message());
         Poll::Ready(Some(last(&Status::aborted(lost))))
     }
@@ -44,20 +45,20 @@ impl<K: Unpin> http_body::Body for Guarded<K> {
     }
 }
 
-/// The end of an answer, which says why.
+/// Builds the trailers frame that ends a response with `status`.
 fn last<T>(status: &Status) -> Result<Frame<T>, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
 }
 
-/// `inner`, until `end` says why there is no more of it.
+/// Forwards `inner` until `end` completes, then ends the body with the status that `end` returned.
 pub fn until(inner: Body, end: impl Future<Output = Status> + Send + 'static) -> Body {
     Body::new(Until { inner, end: Some(Box::pin(end)) })
 }
 
 struct Until {
     inner: Body,
-    /// Gone once it has said so.
+    /// `None` once the final status has been sent.
     end: Option<Pin<Box<dyn Future<Output = Status> + Send>>>,
 }
 

@@ -1,4 +1,5 @@
-//! Nodes, reached from the manager that leads: each opens a connection when its session calls for one, since none can be connected to.
+//! Proxies gRPC calls from the leader to nodes. Managers cannot dial nodes, so a node opens a reverse tunnel when the
+//! leader requests one over its session.
 
 mod body;
 
@@ -29,42 +30,43 @@ use crate::store::Store;
 
 pub use body::until;
 
-/// The header that names the node.
+/// The header that identifies the target node of a proxied call.
 pub const NODE: HeaderName = HeaderName::from_static(carried::NODE);
 
-/// Calls to nodes at once; each has some MiB at most.
+/// Maximum number of concurrent tunnels to all nodes. Each tunnel buffers at most a few MiB.
 const AT_ONCE: usize = 256;
-/// Of these, to one node.
+/// Maximum number of concurrent tunnels to one node.
 const TO_ONE: usize = 64;
-/// Calls that share a connection: whoever follows what a service writes calls for each of its tasks, of which a node may have hundreds.
+/// RPCs that share tunnels. Following a service's logs makes one call per task, and a node may have hundreds of tasks.
 const LOGS: [&str; 2] = ["/orca.node.v1.Node/Logs", "/orca.node.v1.Node/ReadLogs"];
-/// So many do.
+/// Maximum number of log calls that share one tunnel.
 const SHARERS: u32 = 16;
-/// What of each may be under way: who reads slowly holds up none of the others.
+/// Flow-control window in bytes of each call on a shared tunnel, so that a slow reader does not block the others.
 const PART: u32 = WINDOW / 8;
-/// How long a node may take to open a connection.
+/// Maximum time for a node to open a requested tunnel.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 type Ticket = [u8; TICKET];
 type Session = mpsc::Sender<Result<ManagerMessage, Status>>;
 
-/// What an agent reads of a connection that it has opened.
+/// The manager-to-agent stream of a tunnel.
 pub type Pieces = ReceiverStream<Result<Piece, Status>>;
 
-/// The nodes that have a session with this manager.
+/// Proxies calls to the nodes that have a session with this manager.
 pub struct Reach {
     store: Arc<Store>,
     number: AtomicU64,
-    /// `None`: the node's release knows no calls.
+    /// The registration number and session of each node. The session is `None` if the node's release does not support
+    /// tunnels.
     sessions: watch::Sender<BTreeMap<NodeId, (u64, Option<Session>)>>,
     waiting: Mutex<BTreeMap<Ticket, Waiting>>,
     turns: Arc<Semaphore>,
     turns_of: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
-    /// Those that logs share.
+    /// The tunnels that log calls share, by node.
     lines: Mutex<BTreeMap<NodeId, Vec<Weak<Line>>>>,
 }
 
-/// A connection to a node, which opens for the first call.
+/// A reverse tunnel to a node, opened lazily by the first call.
 struct Line {
     opened: Shared<BoxFuture<'static, Result<Opened, Status>>>,
     _turn: [OwnedSemaphorePermit; 2],
@@ -73,25 +75,25 @@ struct Line {
 #[derive(Clone)]
 struct Opened {
     channel: Channel,
-    /// Ends with the connection.
+    /// Can be upgraded only while the tunnel is open.
     life: Weak<()>,
 }
 
 impl Line {
     fn has_room(self: &Arc<Self>) -> bool {
         let is_good = |opened: &Result<Opened, Status>| opened.as_ref().is_ok_and(|it| it.life.strong_count() > 0);
-        // Who asks has it by now, too.
+        // The count already includes the caller's reference.
         Arc::strong_count(self) <= SHARERS as usize && self.opened.peek().is_none_or(is_good)
     }
 }
 
-/// Who waits for a node's connection.
+/// A call that is waiting for a node to open a tunnel.
 struct Waiting {
     node: NodeId,
     answer: oneshot::Sender<(DuplexStream, Weak<()>)>,
 }
 
-/// A node can be called as long as this lives.
+/// A guard that keeps a node's session registered with the proxy until it is dropped.
 pub struct Presence {
     reach: Arc<Reach>,
     node: NodeId,
@@ -107,7 +109,7 @@ impl Drop for Presence {
     }
 }
 
-/// A ticket that is good as long as somebody waits.
+/// A guard that invalidates a tunnel ticket when the caller stops waiting.
 struct Waits<'a> {
     reach: &'a Reach,
     ticket: Ticket,
@@ -120,7 +122,7 @@ impl Drop for Waits<'_> {
 }
 
 impl Reach {
-    /// Nobody can be called yet.
+    /// Creates a proxy with no registered nodes.
     pub fn new(store: Arc<Store>) -> Self {
         Self {
             store,
@@ -137,17 +139,18 @@ impl Reach {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A node's session has begun; it takes the place of an older one.
+    /// Registers a node's new session, replacing any earlier one.
     pub fn present(self: &Arc<Self>, node: NodeId, session: Option<Session>) -> Presence {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         self.sessions.send_modify(|sessions| drop(sessions.insert(node, (number, session))));
         Presence { reach: self.clone(), node, number }
     }
 
-    /// Has a node answer a request.
+    /// Forwards a request to `node` and returns its response.
     ///
     /// # Errors
-    /// Why it cannot; at once, if the node is known to be down.
+    /// Fails if the node is unreachable or a tunnel limit is exceeded. Fails immediately if the node is known to be
+    /// down.
     pub async fn call(self: &Arc<Self>, node: NodeId, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let name = self.name_of(node)?;
         request.headers_mut().remove(NODE);
@@ -237,7 +240,7 @@ impl Reach {
         }
     }
 
-    /// The session of a node; that of one that is between two is waited for.
+    /// Returns the node's session, waiting for one if the node is reconnecting.
     async fn session(&self, node: NodeId, name: &str) -> Result<Session, Status> {
         let mut sessions = self.sessions.subscribe();
         let found = sessions.wait_for(|sessions| sessions.contains_key(&node)).await;
@@ -246,7 +249,7 @@ impl Reach {
         session.ok_or_else(|| Status::failed_precondition(format!("node {name} {old}")))
     }
 
-    /// Resolves when a node is down, or no longer one.
+    /// Returns a future that completes when the node is down or has been removed.
     fn gone(&self, node: NodeId) -> impl Future<Output = ()> + Send + 'static {
         let store = self.store.clone();
         async move {
@@ -261,15 +264,15 @@ impl Reach {
         }
     }
 
-    /// A node has opened the connection that it was called for.
+    /// Accepts the tunnel that a node has opened for `ticket`.
     ///
     /// # Errors
-    /// Nobody waits for it any more, or another node was called.
+    /// Fails if no call is waiting for the ticket, or if the ticket was issued to a different node.
     pub fn admit(&self, from: Option<NodeId>, ticket: &[u8], incoming: Streaming<Piece>) -> Result<Pieces, Status> {
         let unknown = || Status::not_found("nobody waits for this connection (any more)");
         let Waiting { node, answer } = match self.waiting().entry(Ticket::try_from(ticket).map_err(|_| unknown())?) {
             Entry::Vacant(_) => return Err(unknown()),
-            // The ticket stays valid for the node that was called.
+            // The ticket stays valid for the node that it was issued to.
             Entry::Occupied(entry) if from.is_some_and(|from| from != entry.get().node) => {
                 return Err(Status::permission_denied("the ticket is another node's"));
             }
@@ -287,7 +290,7 @@ impl Reach {
             }
             drop(alive);
         });
-        // Who has waited may have gone this moment; the connection then ends with the stream.
+        // The caller may have just given up. Dropping the stream then closes the tunnel.
         let _ = answer.send((stream, life));
         Ok(ReceiverStream::new(pieces))
     }
@@ -297,7 +300,7 @@ fn down(name: &str) -> Status {
     Status::failed_precondition(format!("node {name} is down: what runs there cannot be reached until it is back"))
 }
 
-/// An answer that comes from another manager, and says so when it breaks off.
+/// Wraps a response forwarded from the leader, so that a lost connection ends it with a descriptive status.
 pub fn from_manager(answer: Response<Body>, leader: &str, channel: Channel) -> Response<Body> {
     answer.map(|inner| body::guarded(inner, format!("the manager that leads ({leader})"), Some(channel)))
 }

@@ -1,4 +1,4 @@
-//! Why a task cannot run on a node.
+//! Scheduler filters: the reasons why a task cannot run on a node.
 
 use model::{Availability, Network, Node, NodeId, NodeState, Task};
 
@@ -6,13 +6,13 @@ use super::free::Free;
 use crate::allocator::can_lease;
 use crate::state::{BRIDGE, State};
 
-/// Names of the cluster's networks that the task is on. `bridge` is each node's own.
+/// Returns the names of the task's cluster-scoped networks. `bridge` is excluded because it is local to each node.
 fn networks(task: &Task) -> impl Iterator<Item = &str> {
     let attachments = task.spec.network.attachments().iter().filter(|on| !on.local && on.network != BRIDGE);
     attachments.map(|on| on.network.as_str())
 }
 
-/// The first network of the task whose addresses are not known yet.
+/// Returns the first of the task's networks whose subnets have not been allocated yet.
 pub fn unallocated<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
     let unknown = |name: &&str| {
         let lacks = |network: &Network| network.subnets.is_empty() || !network.spec.is_complete(&network.subnets);
@@ -21,7 +21,8 @@ pub fn unallocated<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
     networks(task).find(unknown)
 }
 
-/// Why the task cannot run on the node, which has so many tasks of its service; `None` when it can.
+/// Returns the reason why the task cannot run on the node, or `None` if it can. `service_tasks` is the number of tasks
+/// of the same service on the node.
 pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>, own: usize) -> Option<String> {
     let service = state.services.get(&task.service);
     let placement = service.map(|service| &service.spec.placement);
@@ -59,17 +60,17 @@ pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>
         .or_else(|| overlap(state, task, node))
 }
 
-/// A network of the task that the node has no addresses of and cannot get any.
+/// Returns a rejection reason if one of the task's networks has no address block for the node and cannot allocate one.
 fn without_addresses(state: &State, task: &Task, node: NodeId) -> Option<String> {
     let full = networks(task).filter_map(|name| state.network_named(name)).find(|network| !can_lease(network, node))?;
     Some(format!("network {} has no addresses left; give it a larger subnet", full.spec.name))
 }
 
-/// A network of the task that would be in the way of what the node has without its managers.
+/// Returns a rejection reason if one of the task's networks overlaps a subnet that the node uses locally.
 fn overlap(state: &State, task: &Task, node: &Node) -> Option<String> {
     networks(task).filter_map(|name| state.network_named(name)).find_map(|network| {
         let (subnet, other, holder) = node.description.overlap(&network.subnets)?;
-        // What lies on a device of the node is in that device's own network.
+        // A macvlan or ipvlan network is expected to share its parent interface's subnet.
         (!network.spec.is_elsewhere()).then(|| {
             format!(
                 "subnet {subnet} of network {} overlaps with {other}, which the node has already ({holder}); make the \

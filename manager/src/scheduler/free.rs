@@ -1,4 +1,4 @@
-//! What is still free on a node.
+//! Tracks the resources that are still available on a node.
 
 use std::net::IpAddr;
 
@@ -6,35 +6,35 @@ use model::{Node, PortSpec, Protocol, PublishMode, Service, Task};
 
 use crate::state::{Load, State};
 
-/// What is free on a node, as tasks are given to it.
+/// The available resources of a node, updated as tasks are assigned to it.
 #[derive(Debug, Clone)]
 pub struct Free<'a> {
     state: &'a State,
     node: &'a Node,
-    /// What its tasks take.
+    /// The resources reserved by the node's tasks.
     load: Load,
-    /// Tasks that it has been given and the state does not know of.
+    /// Tasks assigned in this scheduling pass, which are not in the state yet.
     given: Vec<&'a Task>,
 }
 
 impl<'a> Free<'a> {
-    /// What the tasks on the node leave.
+    /// Computes the resources that the node's current tasks leave available.
     pub fn of(state: &'a State, node: &'a Node) -> Self {
         Self { state, node, load: state.load_of(node.id), given: Vec::new() }
     }
 
-    /// A task more.
+    /// Reserves resources for a newly assigned task.
     pub fn take(&mut self, task: &'a Task) {
         self.load = self.load.plus(Load::of(task));
         self.given.push(task);
     }
 
-    /// How many tasks it has.
+    /// Returns the number of active tasks on the node.
     pub fn tasks(&self) -> usize {
         self.load.tasks
     }
 
-    /// What there is too little of for a task.
+    /// Returns the name of the first resource that is insufficient for the task's reservations.
     pub fn lacks(&self, task: &Task) -> Option<String> {
         let wanted = &task.spec.container.resources.reservations;
         let described = &self.node.description;
@@ -52,7 +52,7 @@ impl<'a> Free<'a> {
         wanted.generic.iter().find(has_too_few).map(|(kind, _)| kind.clone())
     }
 
-    /// A port of the node itself that a service's task would need and another has.
+    /// Returns a host-mode port of `service` that another task on the node already uses.
     pub fn taken_port<'b>(&self, service: Option<&'b Service>) -> Option<&'b PortSpec> {
         let clash = |port: &&PortSpec| {
             let (protocol, number, address) = key(port);
@@ -63,7 +63,7 @@ impl<'a> Free<'a> {
         host_ports(service).find(clash)
     }
 
-    /// The tasks that have not ended.
+    /// Returns the node's tasks that have not terminated.
     fn held(&self) -> impl Iterator<Item = &Task> {
         let known = self.state.tasks_on(self.node.id).map(AsRef::as_ref);
         known.filter(|task: &&Task| !task.status.state.is_terminal()).chain(self.given.iter().copied())

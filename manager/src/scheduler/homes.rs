@@ -1,4 +1,4 @@
-//! Where the files of a service's volumes are: its tasks follow them.
+//! Volume affinity: schedules a service's tasks on the nodes that hold its volumes.
 
 use std::collections::BTreeSet;
 
@@ -6,17 +6,17 @@ use model::{Mount, MountSource, Node, NodeId, Service};
 
 use crate::state::State;
 
-/// The nodes that have a service's volumes.
+/// The nodes that hold a service's volumes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Homes {
-    /// Them.
     pub nodes: BTreeSet<NodeId>,
-    /// Why no others are fit.
+    /// The explanation reported for all other nodes.
     pub reason: String,
 }
 
-/// The only nodes for tasks of a service; `None`: any. A volume that is nowhere yet is made where its task comes to run; a service with
-/// more tasks than nodes have its volume has one of its own at each.
+/// Returns the nodes that a service's volumes restrict its tasks to, or `None` if any node will do. A volume that does
+/// not exist yet is created wherever its task runs. If a service has more replicas than there are nodes with the
+/// volume, each node gets a separate copy.
 pub fn homes(state: &State, service: &Service) -> Option<Homes> {
     let slots = service.spec.mode.slots()? as usize;
     let mut homes: Option<Homes> = None;
@@ -37,7 +37,7 @@ pub fn homes(state: &State, service: &Service) -> Option<Homes> {
     homes
 }
 
-/// The name of a volume whose files are on one node.
+/// Returns the volume name if the mount is a named volume stored locally on a node.
 fn local(mount: &Mount) -> Option<&str> {
     match &mount.source {
         MountSource::Volume { name: Some(name), spec, .. } if spec.driver_opts.is_empty() => Some(name),

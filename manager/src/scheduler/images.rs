@@ -1,4 +1,4 @@
-//! Which nodes have an image, as far as what tasks and nodes tell of themselves shows it.
+//! Image locality: infers from task and node reports which nodes have an image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,15 +6,15 @@ use model::{NodeId, ServiceId, Task, TaskState};
 
 use crate::state::State;
 
-/// Beyond this many nodes an image is near wherever a task comes to run, and none is preferred for it.
+/// If more nodes than this have an image, it is nearby wherever a task runs, so no node is preferred.
 const FEW: usize = 64;
 
-/// The services of each image, and the nodes that have it, once they were asked for.
+/// For each image, the services that use it and the nodes that have it. The nodes are computed on first use.
 #[derive(Debug)]
 pub struct Images<'a>(BTreeMap<&'a str, (Vec<ServiceId>, Option<BTreeSet<NodeId>>)>);
 
 impl<'a> Images<'a> {
-    /// All of them.
+    /// Indexes all services by image.
     pub fn of(state: &'a State) -> Self {
         let mut images: BTreeMap<&str, (Vec<ServiceId>, _)> = BTreeMap::new();
         for service in state.services.values() {
@@ -23,9 +23,9 @@ impl<'a> Images<'a> {
         Self(images)
     }
 
-    /// The nodes that were given the image by name lately, and those on which a task that is still known, of any service with this image,
-    /// has come as far as to have it; none if there are more than a few, or no others. Many services may have one image: it is looked for
-    /// once.
+    /// Returns the nodes that have `image`: those that recently reported it, and those where a known task of any
+    /// service with this image got far enough to pull it. Returns an empty set if many or all nodes have it. The result
+    /// is cached, because many services may share an image.
     pub fn holders(&mut self, state: &State, image: &str) -> BTreeSet<NodeId> {
         let Some((services, holders)) = self.0.get_mut(image) else { return BTreeSet::new() };
         holders.get_or_insert_with(|| look(state, image, services)).clone()

@@ -1,4 +1,4 @@
-//! Which node runs a task. Pure: every refusal can be explained.
+//! The scheduler: assigns tasks to nodes, and explains every task that it cannot place. Pure.
 
 mod filter;
 mod free;
@@ -17,9 +17,9 @@ use free::Free;
 use homes::Homes;
 use images::Images;
 
-/// The order in which nodes are tried: those with the fewest tasks of the service that are to stay, then those with the fewest of
-/// all, where a node without the image stands as if it had one more: it is to be preferred by no more than that, or all services of an
-/// image would crowd where it is.
+/// The sort key that decides in which order nodes are tried: fewest live tasks of the service first, then fewest tasks
+/// overall. A node without the image counts as having one extra task. A stronger preference would crowd all services
+/// that use an image onto the nodes that have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     own: usize,
@@ -27,17 +27,17 @@ struct Rank {
     node: NodeId,
 }
 
-/// What came of scheduling.
+/// The result of a scheduling pass.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Schedule {
-    /// Assignments for the log.
+    /// Task assignments to propose to the Raft log.
     pub commands: Vec<Command>,
-    /// Why a task has no node, in words.
+    /// The tasks that could not be placed, each with a human-readable reason.
     pub refused: BTreeMap<TaskId, String>,
 }
 
-/// Finds a node for each task that has none: one that is ready, allowed and has room, and of those one with the fewest tasks of its
-/// service, rather one that has its image.
+/// Assigns a node to each unassigned task. Among the nodes that are ready, satisfy the constraints and have enough
+/// resources, it picks the one with the fewest tasks of the service, preferring nodes that have the image.
 pub fn schedule(state: &State) -> Schedule {
     let mut schedule = Schedule::default();
     let pending = pending(state);
@@ -62,7 +62,7 @@ pub fn schedule(state: &State) -> Schedule {
                 Some((_, next)) => alike = next,
                 None => break,
             }
-            // What was refused to tasks of one spec may fit those of the next.
+            // A node that was unsuitable for one spec may suit the next.
             group.readmit();
         }
         group.end();
@@ -70,8 +70,8 @@ pub fn schedule(state: &State) -> Schedule {
     schedule
 }
 
-/// The tasks that have no node, those of one spec together, by the names of their services and by their places. Ids are drawn at random:
-/// what is planned twice is to come to the same nodes.
+/// Returns the unassigned tasks grouped by spec, ordered by service name and then by slot. IDs are random, so ordering
+/// by them would make two plans of the same change pick different nodes.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
     for task in state.waiting_tasks() {
@@ -83,12 +83,12 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     pending
 }
 
-/// All nodes.
+/// The scheduling view of all nodes.
 struct Nodes<'a> {
     state: &'a State,
     free: BTreeMap<NodeId, Free<'a>>,
-    /// Those that have no task of the service whose turn it is, nor its image, the ones with the fewest tasks first. It is the same for
-    /// all services, so that placing a task costs little however many nodes there are.
+    /// The nodes that have neither a task of the current service nor its image, fewest tasks first. All services share
+    /// this set, so placing a task stays cheap however many nodes there are.
     order: BTreeSet<(usize, NodeId)>,
     images: Images<'a>,
 }
@@ -105,22 +105,23 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// The tasks of one service, placed one after the other.
+/// Scheduling state for placing the tasks of one service in sequence.
 struct Group<'a, 'b> {
     nodes: &'b mut Nodes<'a>,
-    /// How many tasks of the service a node has, those among them that are to end.
+    /// Number of the service's tasks on each node, including tasks that are shutting down.
     own: BTreeMap<NodeId, usize>,
-    /// How many of them are to stay.
+    /// Number of the service's tasks on each node that are meant to keep running.
     staying: BTreeMap<NodeId, usize>,
-    /// Where the task is that another one of its place takes over from.
+    /// The node of the live task in each slot. A new task for that slot replaces this task.
     seats: BTreeMap<Place, NodeId>,
-    /// The nodes that have the image.
+    /// The nodes that have the service's image.
     holders: BTreeSet<NodeId>,
-    /// Where its volumes are.
+    /// The nodes that hold the service's volumes, if tasks are restricted to them.
     homes: Option<Homes>,
-    /// These, and the nodes where tasks are to stay.
+    /// The nodes that have the image or a live task of the service, in rank order.
     order: BTreeSet<Rank>,
-    /// Nodes that have refused a task, as they would all that are like it: none of them gets more room meanwhile.
+    /// Nodes that were unsuitable for a task. They are unsuitable for all tasks with the same spec, because no
+    /// resources are freed during a pass.
     refused: BTreeSet<NodeId>,
     reasons: BTreeMap<String, usize>,
     preferences: &'a [Attribute],
@@ -154,7 +155,7 @@ impl<'a, 'b> Group<'a, 'b> {
         group
     }
 
-    /// Puts a node into its order.
+    /// Inserts a node into the shared or the per-service candidate order.
     fn join(&mut self, node: NodeId) {
         let rank = self.rank(node);
         if rank.own == 0 && !self.holders.contains(&node) {
@@ -177,14 +178,14 @@ impl<'a, 'b> Group<'a, 'b> {
         refusal(self.nodes.state, task, node, self.nodes.free.get(&node), own)
     }
 
-    /// Gives a task to a node, or says why there is none.
+    /// Assigns a task to a node, or returns the reason why no node is suitable.
     fn place(&mut self, task: &'a Task) -> Result<NodeId, String> {
         let node = self.find(task)?;
         self.give(task, node);
         Ok(node)
     }
 
-    /// The node for a task, or why there is none.
+    /// Finds the best node for a task, or returns the reason why no node is suitable.
     fn find(&mut self, task: &Task) -> Result<NodeId, String> {
         if let Some(network) = unallocated(self.nodes.state, task) {
             return Err(match exhausted_pools(self.nodes.state) {
@@ -210,7 +211,7 @@ impl<'a, 'b> Group<'a, 'b> {
                 None => Some(node),
             },
             (None, []) => {
-                // Whoever it takes over from will be gone: the node of that one has one fewer.
+                // The task being replaced will stop, so its node counts as having one task fewer.
                 let seat = self.seats.get(&task.place()).copied();
                 let seat = seat.filter(|seat| self.refusal(task, *seat).is_none()).map(|seat| self.rank(seat));
                 self.first(task).into_iter().chain(seat).min_by_key(|rank| self.left(task, *rank)).map(|rank| rank.node)
@@ -220,7 +221,7 @@ impl<'a, 'b> Group<'a, 'b> {
         found.ok_or_else(|| explain(&self.reasons))
     }
 
-    /// The rank of a node once the task that this one takes over from is gone.
+    /// Returns the rank that a node will have once the task that `task` replaces has stopped.
     fn left(&self, task: &Task, rank: Rank) -> Rank {
         match self.seats.get(&task.place()) == Some(&rank.node) {
             true => Rank { own: rank.own.saturating_sub(1), load: rank.load.saturating_sub(1), ..rank },
@@ -228,7 +229,7 @@ impl<'a, 'b> Group<'a, 'b> {
         }
     }
 
-    /// The first node that fits. Those before it are not asked again.
+    /// Returns the best-ranked suitable node. Unsuitable nodes ranked before it are not checked again.
     fn first(&mut self, task: &Task) -> Option<Rank> {
         loop {
             let others = self.nodes.order.first().map(|(_, node)| self.rank(*node));
@@ -246,7 +247,7 @@ impl<'a, 'b> Group<'a, 'b> {
         *self.reasons.entry(reason).or_default() += 1;
     }
 
-    /// Takes a node out of its order.
+    /// Removes a node from the candidate orders.
     fn leave(&mut self, rank: Rank) {
         self.nodes.order.remove(&(self.nodes.tasks(rank.node), rank.node));
         self.order.remove(&rank);
@@ -262,13 +263,13 @@ impl<'a, 'b> Group<'a, 'b> {
         self.join(node);
     }
 
-    /// Lets nodes that have refused be asked again.
+    /// Makes the rejected nodes candidates again.
     fn readmit(&mut self) {
         self.reasons.clear();
         std::mem::take(&mut self.refused).into_iter().for_each(|node| self.join(node));
     }
 
-    /// Puts all nodes back for the next service.
+    /// Returns all nodes to the shared order, ready for the next service.
     fn end(mut self) {
         self.readmit();
         let theirs = self.order.iter().map(|rank| (self.nodes.tasks(rank.node), rank.node));
@@ -276,7 +277,8 @@ impl<'a, 'b> Group<'a, 'b> {
         self.nodes.order.extend(theirs);
     }
 
-    /// The node that fits where fewest tasks of the service are on nodes with the same values of the first preferences.
+    /// Returns the suitable node that best spreads the service over the placement preferences: the one whose preference
+    /// values are shared by the fewest tasks of the service.
     fn preferred(&mut self, task: &Task, preferences: &[Attribute]) -> Option<NodeId> {
         let all = self.nodes.order.iter().map(|(_, node)| self.rank(*node)).chain(self.order.iter().copied());
         let asked: Vec<(Rank, Option<String>)> = all.map(|rank| (rank, self.refusal(task, rank.node))).collect();
@@ -290,7 +292,7 @@ impl<'a, 'b> Group<'a, 'b> {
         found
     }
 
-    /// How many tasks of the service are on nodes with the same values of the first preferences.
+    /// Counts the service's live tasks for each prefix of placement preference values.
     fn branches(&self, preferences: &[Attribute]) -> BTreeMap<Vec<String>, usize> {
         let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
         for (node, own) in self.staying.iter().filter(|(node, _)| self.nodes.free.contains_key(node)) {
@@ -307,7 +309,8 @@ impl<'a, 'b> Group<'a, 'b> {
         preferences.iter().map(|attribute| node.map_or_else(String::new, |n| attribute.of(n).into_owned())).collect()
     }
 
-    /// What a task would come upon at the node, branch by branch.
+    /// Returns the service's task count in the node's branch at each preference level, excluding the task being
+    /// replaced.
     fn load(
         &self,
         node: NodeId,

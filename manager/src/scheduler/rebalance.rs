@@ -1,4 +1,4 @@
-//! Which tasks would be better off elsewhere: those that the scheduler, asked anew, would put on a node with less to do.
+//! Rebalancing: finds the tasks that the scheduler would now place on a less loaded node.
 
 use std::cmp::Reverse;
 
@@ -7,22 +7,22 @@ use model::{NodeId, Service, ServiceId, Task, TaskId};
 use super::{Group, Nodes, Rank};
 use crate::state::State;
 
-/// A task goes to another node.
+/// A proposed move of a task to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Move {
-    /// Which.
     pub task: TaskId,
-    /// Where it is.
+    /// The task's current node.
     pub from: NodeId,
-    /// Where it would be.
+    /// The node that the task would move to.
     pub to: NodeId,
-    /// How many tasks of its service are at these two.
+    /// Number of tasks of the same service on the source and the target node.
     pub own: (usize, usize),
-    /// How many of all services.
+    /// Number of tasks of all services on the source and the target node.
     pub tasks: (usize, usize),
 }
 
-/// The next task of a service that would be better off elsewhere: the first one from the node that has the most of them.
+/// Returns the next move that improves a service's spread. It picks the first movable task on the node with the most
+/// tasks of the service.
 pub fn next(state: &State, service: &Service) -> Option<Move> {
     let mut nodes = Nodes::of(state);
     let mut group = Group::new(&mut nodes, service.id, &service.spec.container.image);
@@ -31,11 +31,11 @@ pub fn next(state: &State, service: &Service) -> Option<Move> {
     moves.min_by_key(|found| Reverse(found.own.0))
 }
 
-/// Everything that would move, one after the other.
+/// Returns all moves needed to rebalance `services`, in order.
 pub fn all(state: &State, services: &[ServiceId]) -> Vec<Move> {
     let (mut draft, mut moves) = (state.clone(), Vec::new());
     for service in services.iter().filter_map(|id| state.services.get(id)) {
-        // Each move makes the spread better, so there are fewer than tasks.
+        // Each move improves the spread, so the task count bounds the number of moves.
         for _ in state.tasks_of(service.id) {
             let Some(found) = next(&draft, service) else { break };
             let Some(task) = draft.tasks.get(&found.task).cloned() else { break };
@@ -47,12 +47,12 @@ pub fn all(state: &State, services: &[ServiceId]) -> Vec<Move> {
 }
 
 impl Group<'_, '_> {
-    /// Where the task would be better off than where it is.
+    /// Returns a move for the task if another node ranks better than its current one.
     fn better(&mut self, task: &Task) -> Option<Move> {
         let from = task.node?;
         let to = self.find(task).ok()?;
         let branches = self.branches(self.preferences);
-        // What it would come upon, itself left out.
+        // The load on a node, not counting this task.
         let load = |node: NodeId| {
             let Rank { own, load, .. } = self.left(task, self.rank(node));
             (self.load(node, Some(from), self.preferences, &branches), own, load)
@@ -75,7 +75,7 @@ mod tests {
         world.state.nodes.keys().map(|node| world.state.tasks_on(*node).filter(|task| task.is_live()).count()).collect()
     }
 
-    /// `web` with six tasks on two nodes, and a third node that has just joined.
+    /// Returns a cluster where `web` has six tasks on two nodes and a third node has just joined.
     fn crowded() -> World {
         let mut world = World::new(2);
         world.up(stack([ServiceSpec { mode: replicas(6), ..rolling("web", |_| ()) }])).unwrap();

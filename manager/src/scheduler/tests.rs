@@ -1,4 +1,4 @@
-//! Where tasks go, and why they do not.
+//! Tests of task placement and of the reasons reported for unschedulable tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ fn counts(world: &World) -> BTreeMap<NodeId, usize> {
     world.state.nodes.keys().map(|node| (*node, world.state.tasks_on(*node).count())).collect()
 }
 
-/// Why the only unscheduled task of `web` has no node.
+/// Returns the reason reported for the first unschedulable task.
 fn reason(world: &World) -> String {
     schedule(&world.state).refused.into_values().next().unwrap()
 }
@@ -64,7 +64,7 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
     let mut services = vec![first];
     world.up(stack(services.clone())).unwrap();
     world.converge();
-    // The third has a task already, and the image; others would have to fetch it.
+    // Node 3 has the image and one task. The other nodes would have to pull the image.
     services.push(of("second", "shop@1"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
@@ -78,7 +78,7 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
     world.converge();
     assert_eq!(world.task("fourth").node, Some(node(1)), "of those with one task each the first that has it");
     assert!(counts(&world).into_values().all(|count| count <= 2), "and nothing crowds there");
-    // Where it was built it is before any task.
+    // The node that built an image has it before any task runs there.
     let digest = "ab".repeat(32);
     let description = NodeDescription { images: [digest[..12].to_owned()].into(), ..crate::world::description() };
     world.take([Command::RegisterNode { node: node(3), description }]);
@@ -269,7 +269,7 @@ fn generic_resources_and_ports_of_the_host_are_counted() {
     assert_eq!(reason(&world), "no node fits (2 nodes: port 80/tcp of the host is taken)");
 }
 
-/// The service's only named volume.
+/// Makes the named volume `shop_data` the service's only mount.
 fn with_volume(spec: ServiceSpec) -> ServiceSpec {
     let mut spec = spec;
     let source = MountSource::Volume {
@@ -291,18 +291,18 @@ fn tasks_follow_their_volumes() {
         Command::RegisterNode { node: node(id), description }
     };
     world.take([has_it(3, "three")]);
-    // Whatever else is there.
+    // Volume affinity wins even if that node is heavily loaded.
     let mut other = ServiceSpec { mode: replicas(4), ..service("other") };
     other.placement.node = Some(node(3));
     world.up(stack([other, with_volume(rolling("db", |_| ()))])).unwrap();
     world.finish();
     assert_eq!(world.task("db").node, Some(node(3)));
-    // One that is down is waited for: elsewhere the volume would be empty.
+    // The task waits for a down node, because the volume would be empty on any other node.
     world.take([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
     world.settle();
     assert_eq!(world.live("db")[0].node, None);
     assert_eq!(reason(&world), "no node fits (1 node: down; 2 nodes: volume shop_data is on three)");
-    // A service with more tasks has a volume at each of its nodes.
+    // A service with more replicas gets a separate volume on each of its nodes.
     world.take([Command::SetNodeState { node: node(3), state: NodeState::Ready }]);
     world.finish();
     world.update("db", |spec| spec.mode = replicas(3));

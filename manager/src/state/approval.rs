@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use model::{NodeId, Timestamp};
 
-/// The record of an approval. It stays until it expires, so that a repeated request can be recognized.
+/// An import approval. It is kept until it expires, so that a retried request can be recognized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportApproval {
-    /// When the approval lapses.
     pub expires_at: Timestamp,
-    /// Whether it still allows an import.
+    /// Whether the approval has been neither used nor revoked.
     pub unused: bool,
     /// The node that last imported this content.
     pub imported_by: Option<NodeId>,

@@ -1,4 +1,4 @@
-//! What may happen to the state: the entries of the replicated log.
+//! The entries of the replicated log, and the commands with which they change the state.
 
 use model::{
     Access, AddressPool, Availability, Clients, ClusterId, ClusterIdentity, ClusterSpec, ConfigId, ConfigSpec,
@@ -9,21 +9,21 @@ use model::{
 
 use super::IdSource;
 
-/// One entry: its commands are applied together, or none of them is.
+/// A log entry. Its commands are applied atomically.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
-    /// When it was proposed.
+    /// The time at which the entry was proposed.
     pub now: Timestamp,
-    /// Who wants it, as in [`model::Note::by`].
+    /// The user who requested the change, as in [`model::Note::by`].
     pub by: String,
-    /// The number of the request that it is for, which changes the state once; 0: none.
+    /// The idempotency key: each request ID changes the state at most once. 0 means none.
     pub request: u64,
-    /// In order.
+    /// The commands, applied in order.
     pub commands: Vec<Command>,
 }
 
 impl Command {
-    /// The same; if it makes a task of the same spec as the command before, they have it once.
+    /// Shares the task spec with the previous command if both create tasks with an equal spec, to save memory.
     pub(crate) fn sharing(mut self, before: Option<&Self>) -> Self {
         if let (Self::CreateTask { task, .. }, Some(Self::CreateTask { task: before, .. })) = (&mut self, before)
             && task.spec == before.spec
@@ -35,438 +35,284 @@ impl Command {
 }
 
 impl Entry {
-    /// What the managers want by themselves.
+    /// Creates an entry on behalf of the managers, with no actor or request ID.
     pub fn new(now: Timestamp, commands: Vec<Command>) -> Self {
         Self { now, by: String::new(), request: 0, commands }
     }
 }
 
-/// One change. Where a decision was made on an object, `seen` is the object's version then; another version is stale.
+/// A single change to the state.
+///
+/// `expected_version` is the version of the object that the command was based on. The command is rejected as stale if
+/// the object has changed since.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "nodes register seldom, and commands are moved little")]
 pub enum Command {
-    /// Makes the cluster, with the network `bridge` for standalone containers.
+    /// Creates the cluster and the `bridge` network for standalone containers.
     Bootstrap {
-        /// The cluster's id.
         cluster: ClusterId,
-        /// The id of `bridge`.
+        /// The ID of the `bridge` network.
         bridge: NetworkId,
     },
-    /// A node's session has begun.
+    /// Registers a node whose session has started.
     RegisterNode {
-        /// Which.
         node: NodeId,
-        /// What it says of itself.
+        /// The description that the node reports.
         description: NodeDescription,
     },
-    /// A node is heard of, or no longer.
-    SetNodeState {
-        /// Which.
-        node: NodeId,
-        /// Since now.
-        state: NodeState,
-    },
-    /// Makes a stack what its user declares.
+    /// Sets a node's state when its heartbeats stop or resume.
+    SetNodeState { node: NodeId, state: NodeState },
+    /// Creates or updates a stack to match its declaration.
     ApplyStack(Box<ApplyStack>),
     /// Marks services of a stack for removal.
     RemoveStack {
-        /// Its name.
         stack: String,
-        /// Keys; empty: all.
+        /// The keys of the services to remove. Empty means all.
         services: Vec<String>,
     },
     /// Stops, starts or restarts tasks.
     SetIntent {
-        /// Which.
         tasks: Vec<TaskId>,
-        /// What.
         action: IntentAction,
-        /// For tasks that continue ended ones.
+        /// The source of IDs for tasks that replace terminated ones.
         ids: IdSource,
     },
-    /// An agent reports.
+    /// Records task statuses reported by an agent.
     ReportStatuses {
-        /// Which agent.
+        /// The reporting node.
         node: NodeId,
-        /// Task by task.
         reports: Vec<(TaskId, TaskStatus)>,
     },
-    /// An orchestrator makes a task.
+    /// Creates a task for the orchestrator.
     CreateTask {
-        /// The task.
         task: Box<Task>,
-        /// The service's version.
+        /// The expected version of the task's service.
         seen: u64,
     },
-    /// What is wanted of a task from now on; only forward.
+    /// Advances a task's desired state. The desired state never moves backwards.
     SetDesired {
-        /// Which.
         task: TaskId,
-        /// READY, RUNNING, SHUTDOWN or REMOVE.
+        /// `Ready`, `Running`, `Shutdown` or `Remove`.
         desired: TaskState,
-        /// The task's version.
         seen: u64,
     },
-    /// The scheduler has found a node.
+    /// Assigns a task to the node that the scheduler chose.
     AssignTask {
-        /// Which.
         task: TaskId,
-        /// Where.
         node: NodeId,
-        /// The task's version.
+        /// The expected version of the task.
         seen: u64,
     },
-    /// A node has been gone for too long.
-    OrphanTask {
-        /// Which.
-        task: TaskId,
-        /// The task's version.
-        seen: u64,
-    },
-    /// The task is history.
-    DeleteTask {
-        /// Which.
-        task: TaskId,
-        /// The task's version.
-        seen: u64,
-    },
-    /// The allocator has found subnets.
-    SetSubnets {
-        /// Of which network.
-        network: NetworkId,
-        /// The network's subnets.
-        subnets: Vec<IpSubnet>,
-        /// The network's version.
-        seen: u64,
-    },
-    /// The allocator leases parts of a network to a node.
+    /// Marks a task as orphaned because its node has been down for too long.
+    OrphanTask { task: TaskId, seen: u64 },
+    /// Deletes a task from the state.
+    DeleteTask { task: TaskId, seen: u64 },
+    /// Sets the subnets that the allocator chose for a network.
+    SetSubnets { network: NetworkId, subnets: Vec<IpSubnet>, seen: u64 },
+    /// Sets the address blocks of a network that are allocated to a node.
     SetLease {
-        /// Of which network.
         network: NetworkId,
-        /// To which node.
         node: NodeId,
-        /// All of its parts.
+        /// The node's complete list of blocks on this network.
         blocks: Vec<IpSubnet>,
-        /// The network's version.
+        /// The expected version of the network.
         seen: u64,
     },
-    /// The allocator has found addresses and ports.
-    SetEndpoint {
-        /// Of which service.
-        service: ServiceId,
-        /// Them.
-        endpoint: Endpoint,
-        /// The service's version.
-        seen: u64,
-    },
-    /// A service whose tasks are gone.
-    RemoveService {
-        /// Which.
-        service: ServiceId,
-        /// The service's version.
-        seen: u64,
-    },
-    /// A stack's network that nothing uses.
-    RemoveNetwork {
-        /// Which.
-        network: NetworkId,
-        /// The network's version.
-        seen: u64,
-    },
-    /// A secret that nothing uses.
-    RemoveSecret {
-        /// Which.
-        secret: SecretId,
-        /// The secret's version.
-        seen: u64,
-    },
-    /// A config that nothing uses.
-    RemoveConfig {
-        /// Which.
-        config: ConfigId,
-        /// The config's version.
-        seen: u64,
-    },
-    /// Opens the cluster of a lone node to others.
+    /// Sets the VIPs and published ports that the allocator chose for a service.
+    SetEndpoint { service: ServiceId, endpoint: Endpoint, seen: u64 },
+    /// Deletes a service that has no tasks left.
+    RemoveService { service: ServiceId, seen: u64 },
+    /// Deletes a stack's network that is no longer used.
+    RemoveNetwork { network: NetworkId, seen: u64 },
+    /// Deletes a secret that is no longer used.
+    RemoveSecret { secret: SecretId, seen: u64 },
+    /// Deletes a config that is no longer used.
+    RemoveConfig { config: ConfigId, seen: u64 },
+    /// Turns a standalone node into a swarm that other nodes can join.
     OpenCluster(Box<OpenCluster>),
-    /// The user wants something else of the cluster.
-    UpdateCluster {
-        /// What.
-        spec: ClusterSpec,
-    },
-    /// The join token of a role so far lets nobody in any more.
+    /// Updates the cluster's settings.
+    UpdateCluster { spec: ClusterSpec },
+    /// Replaces the join token for a role, which invalidates the old token.
     RotateToken {
-        /// Which role.
         role: NodeRole,
-        /// The next secret.
+        /// The secret of the new token.
         secret: SecretData,
     },
-    /// The user wants certain clients of published ports let in, or kept out.
+    /// Allows or denies access to published ports for matching clients.
     SetFirewallRule {
-        /// Which.
         clients: Clients,
-        /// What; `None`: nothing of them in particular any more.
+        /// The action for matching clients. `None` removes the rule.
         access: Option<Access>,
     },
-    /// Somebody who may has joined, or comes back with another certificate.
+    /// Admits an authorized node that is joining or renewing its certificate.
     AdmitNode {
-        /// Who.
         node: NodeId,
-        /// The key that the node is known by.
+        /// The public key that identifies the node.
         key: Vec<u8>,
-        /// As what. A node that is there already stays what it is.
+        /// The initial role. Ignored for an existing node.
         role: NodeRole,
-        /// Where it is reached.
+        /// The node's advertise address.
         address: String,
-        /// Whether it takes tasks. A node that is there already stays as it is.
+        /// The initial availability. Ignored for an existing node.
         availability: Availability,
     },
-    /// The user wants something else of a node.
-    UpdateNode {
-        /// Which.
-        node: NodeId,
-        /// What.
-        spec: NodeSpec,
-        /// The node's version.
-        seen: u64,
-    },
-    /// The node is no longer one of the cluster.
+    /// Updates a node's spec.
+    UpdateNode { node: NodeId, spec: NodeSpec, seen: u64 },
+    /// Removes a node from the cluster.
     RemoveNode {
-        /// Which.
         node: NodeId,
-        /// Though it is up.
+        /// Whether to remove the node even if it is not down.
         force: bool,
     },
-    /// A manager is one of the Raft group from now on, or no longer.
+    /// Records that a node has joined or left the Raft group.
     SetManager {
-        /// Which node.
         node: NodeId,
-        /// As the others know it.
+        /// The node's Raft ID and address, or `None` if it has left the group.
         manager: Option<ManagerMember>,
     },
-    /// A user gives a secret that is of no stack.
-    CreateSecret {
-        /// What.
-        spec: Box<SecretSpec>,
-        /// For its id.
-        ids: IdSource,
-    },
-    /// A user gives a config that is of no stack.
-    CreateConfig {
-        /// What.
-        spec: Box<ConfigSpec>,
-        /// For its id.
-        ids: IdSource,
-    },
-    /// The user wants the secret no more.
-    WithdrawSecret {
-        /// Which.
-        secret: SecretId,
-        /// The secret's version.
-        seen: u64,
-    },
-    /// The user wants the config no more.
-    WithdrawConfig {
-        /// Which.
-        config: ConfigId,
-        /// The config's version.
-        seen: u64,
-    },
-    /// A user makes a network that is of no stack.
-    CreateNetwork {
-        /// What.
-        spec: Box<NetworkSpec>,
-        /// For its id.
-        ids: IdSource,
-    },
-    /// The user wants the network no more.
-    WithdrawNetwork {
-        /// Which.
-        network: NetworkId,
-    },
-    /// A user declares a service that is of no stack.
-    CreateService {
-        /// What.
-        spec: Box<ServiceSpec>,
-        /// For its id.
-        ids: IdSource,
-    },
-    /// The user wants something else of a service.
-    UpdateService {
-        /// Which.
-        service: ServiceId,
-        /// What.
-        spec: Box<ServiceSpec>,
-        /// The service's version.
-        seen: u64,
-    },
-    /// A service becomes what it was before its last change.
+    /// Creates a secret that belongs to no stack.
+    CreateSecret { spec: Box<SecretSpec>, ids: IdSource },
+    /// Creates a config that belongs to no stack.
+    CreateConfig { spec: Box<ConfigSpec>, ids: IdSource },
+    /// Removes a secret at a user's request. It is deleted once no rollback can need it.
+    WithdrawSecret { secret: SecretId, seen: u64 },
+    /// Removes a config at a user's request. It is deleted once no rollback can need it.
+    WithdrawConfig { config: ConfigId, seen: u64 },
+    /// Creates a network that belongs to no stack.
+    CreateNetwork { spec: Box<NetworkSpec>, ids: IdSource },
+    /// Removes a network at a user's request.
+    WithdrawNetwork { network: NetworkId },
+    /// Creates a service that belongs to no stack.
+    CreateService { spec: Box<ServiceSpec>, ids: IdSource },
+    /// Updates a service's spec.
+    UpdateService { service: ServiceId, spec: Box<ServiceSpec>, seen: u64 },
+    /// Rolls a service back to its previous spec.
     RollbackService {
-        /// Which.
         service: ServiceId,
-        /// Its update has failed, for this reason; `None`: a user wants it.
+        /// The reason why the update failed, for an automatic rollback. `None` if a user requested the rollback.
         failed: Option<String>,
-        /// The service's version.
         seen: u64,
     },
-    /// The user wants the service no more.
-    WithdrawService {
-        /// Which.
-        service: ServiceId,
-        /// The service's version.
-        seen: u64,
-    },
-    /// A stack becomes what it was in an earlier release.
+    /// Marks a service for removal at a user's request.
+    WithdrawService { service: ServiceId, seen: u64 },
+    /// Rolls a stack back to an earlier release.
     RollbackStack {
-        /// Its name.
         stack: String,
-        /// Which release; 0: the one before the present one.
+        /// The release number. 0 means the previous release.
         release: u64,
-        /// For new objects.
+        /// The source of IDs for new objects.
         ids: IdSource,
     },
-    /// A rolling update has come further.
-    SetUpdate {
-        /// Of which service.
-        service: ServiceId,
-        /// How far.
-        status: UpdateStatus,
-        /// The service's version.
-        seen: u64,
-    },
-    /// The tasks of a service are to move to nodes that have less to do, or do so no longer.
-    SetRebalance {
-        /// Which.
-        service: ServiceId,
-        /// Whether they are to.
-        on: bool,
-        /// The service's version.
-        seen: u64,
-    },
-    /// A node has said that it leaves.
-    NodeLeft {
-        /// Which.
-        node: NodeId,
-    },
-    /// One manager goes on alone with the state that it has; the other managers are no nodes of the cluster any more.
+    /// Records the progress of a rolling update.
+    SetUpdate { service: ServiceId, status: UpdateStatus, seen: u64 },
+    /// Starts or stops moving a service's tasks to less loaded nodes.
+    SetRebalance { service: ServiceId, on: bool, seen: u64 },
+    /// Records that a node has left the cluster.
+    NodeLeft { node: NodeId },
+    /// Makes one node the only manager, using its current state. The other managers are removed from the cluster.
     Refound(Box<Refound>),
-    /// Managers are locked with another key from now on, or with none.
+    /// Sets or clears the autolock key of the managers.
     SetUnlockKey {
-        /// The key; empty: none.
+        /// The unlock key. Empty disables autolock.
         key: SecretData,
     },
-    /// Nodes get certificates of another CA from now on.
+    /// Starts a root CA rotation. Nodes get their certificates from the new CA from now on.
     RotateAuthority(NextAuthority),
-    /// Every node has one: the CA before is trusted no more.
+    /// Finishes a CA rotation once every node has a new certificate. The old CA is no longer trusted.
     FinishRotation,
     /// Approves an import for one use, or revokes the approval.
     SetImportApproval {
-        /// The import, as computed by [`import_id`](super::codec::import_id).
+        /// The import ID, as computed by [`import_id`](super::codec::import_id).
         id: String,
-        /// `false` revokes.
+        /// `false` revokes the approval.
         approved: bool,
     },
-    /// Adds a joining node's projects, pinned to that node. Uses up the approval of this exact content.
-    ImportProjects {
-        /// Which.
-        node: NodeId,
-        /// What.
-        projects: Box<Projects>,
-    },
-    /// A node has a second key, with which it is a worker only.
-    SetAgentKey {
-        /// Which.
-        node: NodeId,
-        /// The key.
-        key: Vec<u8>,
-    },
-    /// All managers know what this feature level has.
-    SetLevel {
-        /// The level.
-        level: u32,
-    },
+    /// Imports a joining node's projects and pins them to that node. Consumes the approval for this exact content.
+    ImportProjects { node: NodeId, projects: Box<Projects> },
+    /// Sets a node's second key, which authenticates it as a worker only.
+    SetAgentKey { node: NodeId, key: Vec<u8> },
+    /// Raises the cluster's feature level once all managers support it.
+    SetLevel { level: u32 },
 }
 
-/// How a lone node's cluster is opened.
+/// The parameters for turning a standalone node into a swarm.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OpenCluster {
-    /// Whom nodes trust.
+    /// The root CA and the join tokens.
     pub identity: ClusterIdentity,
-    /// What the user wants of the cluster.
     pub spec: ClusterSpec,
-    /// Where subnets come from; empty: from where they came.
+    /// The pools to allocate subnets from. Empty keeps the current pools.
     pub address_pools: Vec<AddressPool>,
-    /// The node that opens it, its first manager.
+    /// The node that initializes the swarm and becomes its first manager.
     pub node: NodeId,
-    /// The key that it is known by.
+    /// The public key that identifies the node.
     pub key: Vec<u8>,
-    /// As other managers know it.
+    /// The node's Raft ID and address.
     pub manager: ManagerMember,
-    /// Where it is reached.
+    /// The node's advertise address.
     pub address: String,
-    /// Whether it takes tasks.
+    /// Whether the node accepts tasks.
     pub availability: Availability,
-    /// Where nodes listen for each other's packets, UDP.
+    /// The UDP port for overlay traffic between nodes.
     pub data_path_port: u16,
 }
 
-/// With whom a cluster goes on that has lost its managers.
+/// The node that becomes the only manager of a cluster that has lost its managers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Refound {
-    /// The node that goes on, as its only manager.
     pub node: NodeId,
-    /// The key that it is known by.
+    /// The public key that identifies the node.
     pub key: Vec<u8>,
-    /// As other managers will know it.
+    /// The node's Raft ID and address.
     pub manager: ManagerMember,
-    /// Where it is reached.
+    /// The node's advertise address.
     pub address: String,
 }
 
-/// A stack as its user declares it, and how to go about it.
+/// A stack declaration and the options for deploying it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ApplyStack {
-    /// What is declared.
     pub stack: Stack,
-    /// Which containers are made anew.
+    /// The policy for recreating containers.
     pub recreate: Recreate,
-    /// Remove services of the stack that are not declared.
+    /// Whether to remove services of the stack that are not declared.
     pub remove_orphans: bool,
-    /// Run stopped and ended tasks again.
+    /// Whether to start stopped and terminated tasks again.
     pub start_stopped: bool,
-    /// New tasks are made ready and wait for a user to start them.
+    /// Whether new tasks are only prepared and then wait for a user to start them.
     pub no_start: bool,
-    /// Keys of services whose containers are made anew though nothing has changed.
+    /// Keys of services whose containers are recreated even if nothing has changed.
     pub force: Vec<String>,
-    /// Containers that are made anew begin with new anonymous volumes.
+    /// Whether recreated containers get new anonymous volumes.
     pub renew_volumes: bool,
-    /// Keys of services whose present number of replicas stays.
+    /// Keys of services that keep their current replica count.
     pub keep_replicas: Vec<String>,
-    /// The state's version that this was decided on: what it changes must not have changed since. `None`: whatever there is.
+    /// The state version that the deployment was planned against. It is rejected if the stack has changed since. `None`
+    /// skips the check.
     pub seen: Option<u64>,
-    /// For new objects.
+    /// The source of IDs for new objects.
     pub ids: IdSource,
 }
 
-/// Which containers are made anew when a stack is applied.
+/// The policy for recreating containers when a stack is deployed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Recreate {
-    /// Those that would differ.
+    /// Recreate the containers whose configuration has changed.
     #[default]
     Changed,
-    /// All.
+    /// Recreate all containers.
     Force,
-    /// None.
+    /// Never recreate containers.
     Never,
 }
 
-/// What a user wants of a task's container.
+/// An action that a user requests on a task's container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IntentAction {
-    /// End it; it stays.
+    /// Stop the container without removing it.
     Stop,
-    /// Run it again.
+    /// Start a stopped container.
     Start,
-    /// End it and run it again.
+    /// Stop the container and start it again.
     Restart,
 }

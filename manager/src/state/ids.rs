@@ -1,32 +1,33 @@
-//! New ids without randomness: a random start that somebody else drew, counted on.
+//! Deterministic ID generation: a counter that starts at a random value supplied by the caller.
 
-/// Odd, which makes the product a bijection: different positions give different ids.
+/// An odd multiplier, so the mapping is a bijection and different counter values give different IDs.
 const FACTOR: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-/// What undoes it.
+/// The multiplicative inverse of `FACTOR` modulo 2^128.
 const INVERSE: u128 = 0x2896_9101_c228_2353_2f07_eb1a_988d_4a1d;
 const _: () = assert!(FACTOR.wrapping_mul(INVERSE) == 1);
 
-/// Gives ids, each different from the others.
+/// A deterministic generator of unique IDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdSource(u128);
 
 impl IdSource {
-    /// Counts on from these random bits.
+    /// Creates a generator that counts up from `random`.
     pub const fn new(random: u128) -> Self {
         Self(random)
     }
 
-    /// The one that has just given these bits.
+    /// Returns the generator as it was right after producing `bits`.
     pub const fn after(bits: u128) -> Self {
         Self(bits.wrapping_mul(INVERSE))
     }
 
-    /// Where it stands.
+    /// Returns the current counter value.
     pub const fn position(self) -> u128 {
         self.0
     }
 
-    /// The next id's bits that nothing has yet: an entry that comes a second time must not overwrite what the first has made.
+    /// Returns the next ID that is not taken, so that a replayed entry cannot overwrite the objects that it created the
+    /// first time.
     pub fn draw_fresh(&mut self, is_taken: impl Fn(u128) -> bool) -> u128 {
         loop {
             let bits = self.draw();
@@ -36,7 +37,8 @@ impl IdSource {
         }
     }
 
-    /// The next id's bits. Spread over all digits, so that the ids of one source do not look alike.
+    /// Returns the bits of the next ID. The counter is scrambled over all digits, so that consecutive IDs do not look
+    /// alike.
     pub fn draw(&mut self) -> u128 {
         self.0 = self.0.wrapping_add(1);
         self.0.wrapping_mul(FACTOR)

@@ -1,5 +1,5 @@
-//! Ways to find objects other than by their ids. All of it follows from the objects themselves, and is kept with them, so that no
-//! decision has to look at everything.
+//! Secondary indexes for the state. They are derived from the objects and updated along with them, so that no decision
+//! needs a full scan.
 
 use std::ops::RangeInclusive;
 
@@ -10,28 +10,28 @@ use model::{ConfigId, ContainerId, NetworkId, NodeId, Place, PublishMode, Secret
 pub struct Index {
     pub tasks_by_service: OrdMap<ServiceId, OrdSet<(Place, TaskId)>>,
     pub tasks_by_node: OrdMap<NodeId, Held>,
-    /// Live tasks without a node.
+    /// Live tasks that have not been assigned to a node.
     pub waiting: OrdSet<TaskId>,
-    /// Tasks on nodes with an address that a user has chosen.
+    /// Assigned, non-terminated tasks that have a static IP address.
     pub addressed: OrdSet<TaskId>,
     /// Tasks by the container that their node reports.
     pub containers: OrdSet<(ContainerId, TaskId)>,
     pub services_by_name: OrdMap<String, ServiceId>,
-    /// By stack, then by key there.
+    /// Services by stack name, then by key within the stack.
     pub services_by_stack: OrdMap<String, OrdMap<String, ServiceId>>,
-    /// By the name of a network that they are on.
+    /// Services by the name of each network that they are attached to.
     pub services_by_network: OrdMap<String, OrdSet<ServiceId>>,
-    /// Services that answer on every node.
+    /// Services that publish ports on every node through the routing mesh.
     pub publishing: OrdSet<ServiceId>,
-    /// Services whose tasks move to nodes that have less to do.
+    /// Services that are being rebalanced.
     pub rebalancing: OrdSet<ServiceId>,
     pub networks_by_name: OrdMap<String, NetworkId>,
     pub secrets_by_name: OrdMap<NameKey, SecretId>,
     pub configs_by_name: OrdMap<NameKey, ConfigId>,
 }
 
-/// Stands for a name where there may be very many: half of its SHA-256. Each change copies a path of the tree, and names in that would be
-/// as many places in memory to visit.
+/// A fixed-size key for large name indexes: the first half of the name's SHA-256. Each change copies a path of the
+/// tree, and string keys would add one memory access per key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameKey(u128);
 
@@ -43,26 +43,26 @@ impl NameKey {
     }
 }
 
-/// The tasks on a node.
+/// The tasks on one node and their total load.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Held {
     pub tasks: OrdSet<TaskId>,
     pub load: Load,
 }
 
-/// What tasks that have not ended take of a node. Sums of what users write fit whatever they write.
+/// The resources that non-terminated tasks reserve on a node. The sums are `u128`, so no user input can overflow them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
-    /// How many there are.
+    /// Number of tasks.
     pub tasks: usize,
-    /// Reserved billionths of a CPU.
+    /// Reserved CPU, in billionths of a core.
     pub nano_cpus: u128,
-    /// Reserved bytes.
+    /// Reserved memory, in bytes.
     pub memory: u128,
 }
 
 impl Load {
-    /// What one task takes.
+    /// Returns the load of a single task, which is zero once the task has terminated.
     pub fn of(task: &Task) -> Self {
         if task.status.state.is_terminal() {
             return Self::default();
@@ -71,20 +71,20 @@ impl Load {
         Self { tasks: 1, nano_cpus: reserved.nano_cpus.into(), memory: reserved.memory.into() }
     }
 
-    /// Both together.
+    /// Returns the sum of both loads.
     pub fn plus(self, other: Self) -> Self {
         let Self { tasks, nano_cpus, memory } = other;
         Self { tasks: self.tasks + tasks, nano_cpus: self.nano_cpus + nano_cpus, memory: self.memory + memory }
     }
 
-    /// Without what was added before.
+    /// Subtracts a load that was added earlier.
     fn minus(self, other: Self) -> Self {
         let Self { tasks, nano_cpus, memory } = other;
         Self { tasks: self.tasks - tasks, nano_cpus: self.nano_cpus - nano_cpus, memory: self.memory - memory }
     }
 }
 
-/// Where the index has a task. Most changes of a task leave it there.
+/// The indexed properties of a task. Most task updates do not change them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     service: ServiceId,
@@ -113,13 +113,14 @@ impl Position {
     }
 }
 
-/// Whether every node publishes its ports. What belongs to one node, as a project of `up` does, answers there alone.
+/// Returns whether every node publishes the service's ports. A pinned service, such as one created by `orca up`,
+/// publishes only on its node.
 pub fn answers_everywhere(service: &Service) -> bool {
     let has_ingress = || service.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     service.spec.placement.node.is_none() && has_ingress()
 }
 
-/// The ids of all tasks of a place.
+/// Returns the index range that covers all tasks in a slot.
 pub fn of_place(place: Place) -> RangeInclusive<(Place, TaskId)> {
     (place, TaskId::from_random(0))..=(place, TaskId::from_random(u128::MAX))
 }
@@ -145,7 +146,7 @@ impl Index {
         }
     }
 
-    /// A task comes to its node, or to those that wait for one.
+    /// Adds a task to the node, unassigned, static IP and container indexes.
     fn arrive(&mut self, id: TaskId, at: &Position) {
         if let Some(node) = at.node {
             let held = self.tasks_by_node.entry(node).or_default();

@@ -1,4 +1,4 @@
-//! What holds of every state, for property tests and the simulator.
+//! Invariants that every state must satisfy, for property tests and the simulator.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use model::{IpSubnet, Place, ServiceId};
 use super::State;
 use super::index::{self, Index};
 
-/// Checks a state; what is wrong with it, in words.
+/// Checks all invariants of a state.
 ///
 /// # Errors
-/// The first thing that does not hold.
+/// Returns a description of the first violation.
 pub fn check(state: &State) -> Result<(), String> {
     indexes(state)?;
     few_live_tasks_per_place(state)?;
@@ -55,7 +55,7 @@ fn indexes(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// Where tasks give way one by one there may be two.
+/// Checks that each slot has at most one live task, or two if the service uses rolling updates.
 fn few_live_tasks_per_place(state: &State) -> Result<(), String> {
     let mut places: BTreeMap<(ServiceId, Place), usize> = BTreeMap::new();
     for task in state.tasks.values().filter(|task| task.is_live()) {
@@ -87,7 +87,7 @@ fn subnets_and_leases(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// In the order of their addresses, of two that overlap two neighbours do.
+/// Checks that no two ranges overlap. Once they are sorted by address, it is enough to compare neighbors.
 fn apart<'a>(kind: &str, ranges: impl Iterator<Item = &'a IpSubnet>) -> Result<(), String> {
     let mut ranges: Vec<&IpSubnet> = ranges.collect();
     ranges.sort_unstable_by_key(|range| (range.network(), range.prefix()));

@@ -1,5 +1,5 @@
-//! The journal: who changed what, and what has happened to nodes and services. It is read off the state before and after each entry, so
-//! that no command can forget to write it.
+//! The audit log: who changed what, and what happened to nodes and services. Events are derived by comparing the state
+//! before and after each entry, so no command can forget to record one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use model::{Access, Clients, Cluster, ClusterIdentity, Firewall, Node, NodeState
 use super::recent::Recent;
 use super::{Event, State};
 
-/// The newest notes of people, and as many of the managers. What nodes do again and again drives nobody's name out.
+/// The most recent audit events. User events and manager events have separate buffers of equal size, so frequent node
+/// events cannot evict user events.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Journal {
     people: Recent<Arc<Note>>,
@@ -17,13 +18,13 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Adds a note; the oldest of its kind goes.
+    /// Adds an event. If its buffer is full, the oldest event in that buffer is evicted.
     pub fn add(&mut self, note: Note) {
         let notes = if note.by.is_empty() { &mut self.managers } else { &mut self.people };
         notes.add(Arc::new(note));
     }
 
-    /// All of them, the oldest first.
+    /// Returns all events, oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         let mut notes: Vec<&Note> = self.people.iter().chain(self.managers.iter()).map(Arc::as_ref).collect();
         notes.sort_by_key(|note| note.version);
@@ -31,7 +32,7 @@ impl Journal {
     }
 }
 
-/// Attributes that have another value: `key.old` and `key.new`, as Docker's events have them.
+/// Changed attributes, recorded as `key.old` and `key.new` as in Docker's events.
 #[derive(Default)]
 struct Changes(BTreeMap<String, String>);
 
@@ -44,7 +45,7 @@ impl Changes {
         }
     }
 
-    /// Things by name whose values nobody is told.
+    /// Lists changed attributes by name only, without revealing their values.
     fn name(&mut self, keys: &[&str]) {
         if !keys.is_empty() {
             let known = self.0.entry("changed".into()).or_default();
@@ -54,10 +55,10 @@ impl Changes {
     }
 }
 
-/// What became of an object: the action, its name, and what differs.
+/// The change to an object, if any: the action, the object's name and the changed attributes.
 type Found = Option<(&'static str, String, Changes)>;
 
-/// What an entry has done.
+/// Derives the audit events for an entry from the states before and after it.
 pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Timestamp, by: &str) -> Vec<Note> {
     let note = |event: &Event| {
         let (kind, id, found) = match event {
@@ -69,7 +70,7 @@ pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Times
             Event::Service(id) => {
                 ("service", id.to_string(), service(before.services.get(id), after.services.get(id), !by.is_empty()))
             }
-            // What happens to tasks by themselves is told by their nodes.
+            // Task changes that no user requested are reported by the task's node.
             Event::Task(id) if !by.is_empty() => (
                 "task",
                 id.to_string(),
@@ -106,7 +107,7 @@ pub fn notes(before: &State, after: &State, events: &BTreeSet<Event>, now: Times
     events.iter().filter_map(note).collect()
 }
 
-/// An object that is there or not, and is told of whole.
+/// Classifies the change to an object as a create, remove or update, without listing attributes.
 fn plain<T: PartialEq>(old: Option<T>, new: Option<T>, name: impl Fn(&T) -> String) -> Found {
     let (action, object) = match (old, new) {
         (None, Some(new)) => ("create", new),
@@ -117,7 +118,7 @@ fn plain<T: PartialEq>(old: Option<T>, new: Option<T>, name: impl Fn(&T) -> Stri
     Some((action, name(&object), Changes::default()))
 }
 
-/// A secret or config with other content is another object under the same name: that is one update.
+/// Reports a replaced secret or config as one update. New data is stored as a new object with the same name.
 fn renewed(found: Found, before: &State, after: &State, has: impl Fn(&State, &str) -> bool) -> Found {
     let (action, name, changes) = found?;
     match action {
@@ -128,7 +129,7 @@ fn renewed(found: Found, before: &State, after: &State, has: impl Fn(&State, &st
 }
 
 fn service(old: Option<&Service>, new: Option<&Service>, is_asked: bool) -> Found {
-    // Its end is told when it is wanted, not when its last task has gone.
+    // Removal is logged when it is requested, not when the last task is gone.
     let new = new?;
     let mut changes = Changes::default();
     let name = new.spec.name.clone();
@@ -147,7 +148,7 @@ fn service(old: Option<&Service>, new: Option<&Service>, is_asked: bool) -> Foun
     } else if old.spec_version != new.spec_version {
         changes.name(&["force"]);
     }
-    // When a node joins, all services may begin to move: the node's own note tells that.
+    // A joining node may start a rebalance of all services. The node's own event covers that.
     if is_asked && new.rebalances && !old.rebalances {
         changes.name(&["rebalance"]);
     }
@@ -158,7 +159,7 @@ fn service(old: Option<&Service>, new: Option<&Service>, is_asked: bool) -> Foun
 
 fn node(old: Option<&Node>, new: Option<&Node>) -> Found {
     let name = |node: &Node| node.description.hostname.clone();
-    // One that was let in is there when it has said who it is.
+    // An admitted node counts as created once it has reported its description.
     let is_there = |node: &&Node| node.state != NodeState::Unknown || !node.description.hostname.is_empty();
     let (old, new) = match (old.filter(is_there), new.filter(is_there)) {
         (Some(old), Some(new)) => (old, new),
@@ -181,7 +182,7 @@ fn node(old: Option<&Node>, new: Option<&Node>) -> Found {
     (!changes.0.is_empty()).then(|| ("update", name(new), changes))
 }
 
-/// What a person wants of a task's container.
+/// Returns the start, stop or restart that a user requested for a task's container.
 fn task(old: Option<&Task>, new: Option<&Task>) -> Found {
     let new = new?;
     let action = match old {
@@ -211,7 +212,7 @@ fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> Found {
     (!changes.0.is_empty()).then(|| ("update", new.id.to_string(), changes))
 }
 
-/// Each rule by itself, named as `orca firewall` takes it: together they may be a thousand.
+/// Records each changed rule separately, in the syntax of `orca firewall`. The full rule set may have a thousand rules.
 fn firewall(old: &Firewall, new: &Firewall, changes: &mut Changes) {
     let rules = |firewall: &Firewall| -> BTreeMap<Clients, Access> {
         firewall.rules().iter().map(|rule| (rule.clients, rule.access)).collect()

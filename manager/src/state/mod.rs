@@ -1,7 +1,7 @@
-//! The replicated state: what is desired, and what agents have reported. Persistent maps make a copy cost nothing, so readers
-//! work on a version of their own.
+//! The replicated state: the desired state, plus the status reported by agents. It uses persistent maps, so cloning is
+//! cheap and each reader works on a private snapshot.
 //!
-//! [`apply`] is the only way to change it; [`codec`] writes commands and states as protobuf.
+//! [`apply`] is the only way to change the state. [`codec`] encodes commands and states as protobuf.
 
 mod apply;
 mod approval;
@@ -33,117 +33,113 @@ pub use journal::Journal;
 pub use requests::Requests;
 pub use tasks::Tasks;
 
-/// Everything that managers agree on.
+/// The cluster state that all managers replicate through Raft.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
-    /// Goes up by one with every entry that changes anything.
+    /// Incremented by every entry that changes the state.
     pub version: u64,
-    /// The cluster, once it has been made. Shared, for its keys, its firewall and its removed nodes would be copied with every entry.
+    /// The cluster object, once it has been created. It is in an `Arc` so that its keys, firewall rules and removed
+    /// nodes are not copied for every entry.
     pub cluster: Option<Arc<Cluster>>,
-    /// Nodes by id.
     pub nodes: OrdMap<NodeId, Node>,
-    /// Services by id.
     pub services: OrdMap<ServiceId, Service>,
-    /// Tasks by id.
     pub tasks: Tasks,
-    /// Networks by id.
     pub networks: OrdMap<NetworkId, Network>,
-    /// Secrets by id.
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
-    /// Configs by id.
     pub configs: OrdMap<ConfigId, Arc<Config>>,
-    /// Who changed what, and what has happened.
+    /// The audit log of changes and who made them.
     pub journal: Journal,
-    /// What stacks were, by name, the oldest first.
+    /// The release history of each stack, by stack name, oldest first.
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
-    /// What was asked for and is done.
+    /// IDs of recently applied requests, used to deduplicate retries.
     pub requests: Requests,
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
     index: Index,
 }
 
-/// What an entry has touched.
+/// Identifies an object that a log entry has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
-    /// The cluster.
+    /// The cluster object changed.
     Cluster,
-    /// A node.
+    /// A node was added, updated or removed.
     Node(NodeId),
-    /// A service, which may be gone.
+    /// A service was created, updated or removed.
     Service(ServiceId),
-    /// A task, which may be gone.
+    /// A task was created, updated or removed.
     Task(TaskId),
-    /// A network, which may be gone.
+    /// A network was created, updated or removed.
     Network(NetworkId),
-    /// A secret, which may be gone.
+    /// A secret was created, updated or removed.
     Secret(SecretId),
-    /// A config, which may be gone.
+    /// A config was created, updated or removed.
     Config(ConfigId),
 }
 
 impl State {
-    /// What services are, and what they can be again by themselves.
+    /// Returns the current spec of every service, and the previous spec that it can roll back to.
     pub fn declared(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.services.values().flat_map(|service| [Some(&service.spec), service.previous_spec()]).flatten()
     }
 
-    /// What services were in releases. Stacks can be so again with the configs of then, and with the secrets that have the names now:
-    /// one that was rotated stays so.
+    /// Returns the service specs stored in stack releases. A rollback to a release restores the configs of that time,
+    /// but resolves secrets by name, so it does not undo a secret rotation.
     pub fn released(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.releases.values().flatten().flat_map(|release| &release.services)
     }
 
-    /// Whether managers keep a journal, releases and requests: all of them have to know what these are, or their states would part.
+    /// Returns whether the audit log, releases and request IDs are recorded (feature level 1). All managers must
+    /// support them, or their states would diverge.
     pub fn keeps_history(&self) -> bool {
         self.is_at(1)
     }
 
-    /// Whether all managers know the fields that have come with this level of the log.
+    /// Returns whether all managers support feature level `level`.
     pub fn is_at(&self, level: u32) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.level >= level)
     }
 
-    /// The tasks of a service, place by place.
+    /// Returns the tasks of a service, ordered by slot.
     pub fn tasks_of(&self, service: ServiceId) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_service.get(&service).into_iter().flatten();
         ids.filter_map(|(_, id)| self.task(*id))
     }
 
-    /// The tasks of one place of a service.
+    /// Returns the tasks in one slot of a service.
     pub fn tasks_at(&self, service: ServiceId, place: Place) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_service.get(&service).into_iter();
         ids.flat_map(move |ids| ids.range(index::of_place(place))).filter_map(|(_, id)| self.task(*id))
     }
 
-    /// The tasks on a node, in the order of their ids.
+    /// Returns the tasks on a node, ordered by ID.
     pub fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let held = self.index.tasks_by_node.get(&node).into_iter();
         held.flat_map(|held| &held.tasks).filter_map(|id| self.tasks.get(id))
     }
 
-    /// The tasks whose status names this container.
+    /// Returns the tasks whose status refers to `container`.
     pub fn tasks_with_container(&self, container: ContainerId) -> impl Iterator<Item = &Task> {
         let range = (container, TaskId::from_random(0))..=(container, TaskId::from_random(u128::MAX));
         self.index.containers.range(range).filter_map(|(_, id)| self.task(*id))
     }
 
-    /// What the tasks on a node take of it.
+    /// Returns the task count and resource reservations of a node.
     pub fn load_of(&self, node: NodeId) -> Load {
         self.index.tasks_by_node.get(&node).map(|held| held.load).unwrap_or_default()
     }
 
-    /// The tasks that wait for a node.
+    /// Returns the live tasks that have not been assigned to a node yet.
     pub fn waiting_tasks(&self) -> impl Iterator<Item = &Task> {
         self.index.waiting.iter().filter_map(|id| self.task(*id))
     }
 
-    /// The tasks on nodes that have an address of a user's choice.
+    /// Returns the assigned, non-terminated tasks that have a static IP address.
     pub fn addressed_tasks(&self) -> impl Iterator<Item = &Task> {
         self.index.addressed.iter().filter_map(|id| self.task(*id))
     }
 
-    /// The claims of nodes that stand, on all networks.
+    /// Returns the active static IP reservations of all nodes on all networks.
     pub fn claims(&self) -> impl Iterator<Item = &AddressClaim> {
         self.networks.values().flat_map(|network| &network.claims).filter(|claim| claim.stands())
     }
@@ -152,35 +148,37 @@ impl State {
         self.tasks.get(&id).map(Arc::as_ref)
     }
 
-    /// The services on the network of this name.
+    /// Returns the services attached to the named network.
     pub fn services_on(&self, network: &str) -> impl Iterator<Item = &Service> {
         let ids = self.index.services_by_network.get(network).into_iter().flatten();
         ids.filter_map(|id| self.services.get(id))
     }
 
-    /// The services that answer on every node.
+    /// Returns the services that publish ports on every node through the routing mesh.
     pub fn publishing_services(&self) -> impl Iterator<Item = &Service> {
         self.index.publishing.iter().filter_map(|id| self.services.get(id))
     }
 
-    /// The services whose tasks move to nodes that have less to do.
+    /// Returns the services that are being rebalanced.
     pub fn rebalancing_services(&self) -> impl Iterator<Item = &Service> {
         self.index.rebalancing.iter().filter_map(|id| self.services.get(id))
     }
 
-    /// The service of this full name.
+    /// Looks up a service by its full name.
     pub fn service_named(&self, name: &str) -> Option<&Service> {
         self.services.get(self.index.services_by_name.get(name)?)
     }
 
-    /// The network of this name.
+    /// Looks up a network by name.
     pub fn network_named(&self, name: &str) -> Option<&Network> {
         self.networks.get(self.index.networks_by_name.get(name)?)
     }
 
-    /// Returns whether standalone containers on `node` may join `network`, so that the node serves it even without a task there.
+    /// Returns whether standalone containers on `node` may join `network`. If so, the node serves the network even
+    /// without a task on it.
     ///
-    /// That lets the node into the network. The networks of `up`, which runs on managers, are therefore closed to workers.
+    /// This gives the node access to the network. Networks created by `orca up`, which runs on managers, are therefore
+    /// closed to workers.
     pub fn may_attach(&self, network: &Network, node: NodeId) -> bool {
         let is_shared = network.spec.stack.is_none() || network.spec.driver == "overlay";
         network.spec.attachable && (is_shared || !self.is_worker(node))
@@ -192,38 +190,39 @@ impl State {
         is_swarm && self.nodes.get(&node).is_some_and(|node| node.spec.role == model::NodeRole::Worker)
     }
 
-    /// Returns the cluster network of an attachment. A node-local network has none, even if a cluster network has its name.
+    /// Returns the cluster network of an attachment. Returns `None` for a node-local network, even if a cluster network
+    /// has the same name.
     pub fn network_of(&self, attachment: &model::AttachmentSpec) -> Option<&Network> {
         self.network_named(&attachment.network).filter(|_| !attachment.local)
     }
 
-    /// The secret of this id.
+    /// Looks up a secret by ID.
     pub fn secret(&self, id: SecretId) -> Option<&Secret> {
         self.secrets.get(&id).map(Arc::as_ref)
     }
 
-    /// The config of this id.
+    /// Looks up a config by ID.
     pub fn config(&self, id: ConfigId) -> Option<&Config> {
         self.configs.get(&id).map(Arc::as_ref)
     }
 
-    /// The secret of this name.
+    /// Looks up the current version of a secret by name.
     pub fn secret_named(&self, name: &str) -> Option<&Secret> {
         self.secrets.get(self.index.secrets_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
     }
 
-    /// The config of this name.
+    /// Looks up the current version of a config by name.
     pub fn config_named(&self, name: &str) -> Option<&Config> {
         self.configs.get(self.index.configs_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
     }
 
-    /// The services of a stack, in the order of their keys.
+    /// Returns the services of a stack, ordered by key.
     pub fn services_of_stack(&self, stack: &str) -> impl Iterator<Item = &Service> {
         let ids = self.index.services_by_stack.get(stack);
         ids.into_iter().flat_map(OrdMap::values).filter_map(|id| self.services.get(id))
     }
 
-    /// Everything that users have declared, with the tasks that came of it.
+    /// Exports all user-created objects and their tasks, for import into another cluster.
     pub fn projects(&self) -> Projects {
         Projects {
             networks: self.networks.values().filter(|network| network.spec.name != BRIDGE).cloned().collect(),
@@ -236,12 +235,13 @@ impl State {
         }
     }
 
-    /// The service of this key in a stack.
+    /// Looks up a service by its stack and its key in that stack.
     pub fn service_of_stack(&self, stack: &str, key: &str) -> Option<&Service> {
         self.services.get(self.index.services_by_stack.get(stack)?.get(key)?)
     }
 
-    /// Whether others of its stack wait until the service has done its work and ended, as for a migration.
+    /// Returns whether another service in the stack waits for this one to complete successfully, as with a database
+    /// migration.
     pub fn is_awaited(&self, service: &Service) -> bool {
         let Some(member) = &service.spec.stack else { return false };
         let waits = |other: &Service| {
@@ -275,7 +275,8 @@ impl State {
         }
     }
 
-    /// Most tasks of a service have one spec: it is kept once. Those that were made last are at one of the ends.
+    /// Shares the spec of `task` with an existing task if they are equal, since most tasks of a service have the same
+    /// spec. Only the first and last task in the index are compared, because the newest tasks are at one of the ends.
     fn share_spec(&self, task: &mut Task) {
         let Some(ids) = self.index.tasks_by_service.get(&task.service) else { return };
         let ends = ids.get_min().into_iter().chain(ids.get_max());

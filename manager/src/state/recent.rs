@@ -1,11 +1,13 @@
-//! The newest thousand of something that nearly every entry adds to, while readers keep the versions before.
+//! A persistent ring buffer of the latest 1,000 items. It is cheap to append to on nearly every entry while readers
+//! keep older versions.
 
 use std::sync::Arc;
 
-/// How many are kept.
+/// Number of items that the buffer retains.
 pub const KEPT: usize = 1000;
 
-/// The newest [`KEPT`], of which `PAGE` make a page. Adding one copies the last page, and beginning a page the list of them.
+/// The latest [`KEPT`] items, stored in pages of `PAGE` items. Appending copies the last page, and starting a new page
+/// copies the page list.
 #[derive(Debug, Clone)]
 pub struct Recent<T, const PAGE: usize = 16> {
     full: Arc<Vec<Arc<[T]>>>,
@@ -19,7 +21,7 @@ impl<T, const PAGE: usize> Default for Recent<T, PAGE> {
 }
 
 impl<T: Clone, const PAGE: usize> Recent<T, PAGE> {
-    /// One more; the oldest goes.
+    /// Appends an item, evicting the oldest one if the buffer is full.
     pub fn add(&mut self, item: T) {
         self.last = self.last.iter().cloned().chain([item]).collect();
         if self.last.len() == PAGE {
@@ -33,7 +35,7 @@ impl<T: Clone, const PAGE: usize> Recent<T, PAGE> {
 }
 
 impl<T, const PAGE: usize> Recent<T, PAGE> {
-    /// All of them, the oldest first.
+    /// Iterates over the items, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         let forgotten = (self.full.len() * PAGE + self.last.len()).saturating_sub(KEPT);
         self.full.iter().chain([&self.last]).flat_map(|page| page.iter()).skip(forgotten)
@@ -41,9 +43,10 @@ impl<T, const PAGE: usize> Recent<T, PAGE> {
 }
 
 impl<const PAGE: usize> Recent<u64, PAGE> {
-    /// Whether it is among them.
+    /// Returns whether the buffer contains `number`.
     pub fn contains(&self, number: u64) -> bool {
-        // Said so, four are compared in a turn however small the program is built. The first page may have what is forgotten.
+        // Unrolled by hand to compare four items per iteration even when optimizing for size. The first page may still
+        // hold evicted items, so a hit is confirmed with `iter`.
         let is_on = |page: &Arc<[u64]>| {
             let (fours, rest) = page.as_chunks();
             fours.iter().any(|&[a, b, c, d]| a == number || b == number || c == number || d == number)
@@ -53,7 +56,7 @@ impl<const PAGE: usize> Recent<u64, PAGE> {
     }
 }
 
-/// Where pages begin depends on when a state was restored, and means nothing.
+/// Compares only the items. Page boundaries depend on when the state was restored.
 impl<T: PartialEq, const PAGE: usize> PartialEq for Recent<T, PAGE> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())

@@ -1,25 +1,25 @@
-//! Requests whose changes were made: one that is asked again, because its answer was lost, is not carried out a second time.
+//! Request deduplication. A request that is retried because its response was lost is not applied a second time.
 
 use super::recent::Recent;
 
-/// The newest requests, by their numbers. Who asks again does so within seconds.
+/// The IDs of the most recently applied requests. A short history is enough, because clients retry within seconds.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Requests(Recent<u64, 64>);
 
 impl Requests {
-    /// Remembers one that is not known yet; the oldest is forgotten. 0 is no request.
+    /// Records a new request ID, evicting the oldest one if necessary. 0 means no request and is ignored.
     pub fn add(&mut self, number: u64) {
         if number != 0 {
             self.0.add(number);
         }
     }
 
-    /// Whether it has changed the state.
+    /// Returns whether the request has already been applied.
     pub fn has(&self, number: u64) -> bool {
         number != 0 && self.0.contains(number)
     }
 
-    /// All of them, the oldest first.
+    /// Iterates over the request IDs, oldest first.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
         self.0.iter().copied()
     }

@@ -1,5 +1,5 @@
-//! The tasks by id. Those that were made together change together, so they lie together: an entry that changes thousands of them copies
-//! few parts of the map, and two versions of it differ in few.
+//! The task map. Tasks that were created together tend to change together, so they are stored next to each other. An
+//! entry that changes thousands of tasks then copies few tree nodes, and two versions of the map are cheap to compare.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use model::{Task, TaskId};
 
 use super::IdSource;
 
-/// All tasks.
+/// All tasks, by ID.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tasks(OrdMap<u128, Arc<Task>>);
 
@@ -18,44 +18,45 @@ fn key(id: &TaskId) -> u128 {
 }
 
 impl Tasks {
-    /// The one of this id.
+    /// Looks up a task by ID.
     pub fn get(&self, id: &TaskId) -> Option<&Arc<Task>> {
         self.0.get(&key(id))
     }
 
-    /// The same, to be changed behind the back of the state's indexes: for who breaks a state on purpose.
+    /// Returns a mutable task without updating the state's indexes. Only for tests that corrupt a state on purpose.
     pub fn get_mut(&mut self, id: &TaskId) -> Option<&mut Arc<Task>> {
         self.0.get_mut(&key(id))
     }
 
-    /// Whether there is one of this id.
+    /// Returns whether a task with this ID exists.
     pub fn contains_key(&self, id: &TaskId) -> bool {
         self.get(id).is_some()
     }
 
-    /// How many there are.
+    /// Returns the number of tasks.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no tasks.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them, in an order that another release need not have.
+    /// Iterates over all tasks. The order may differ between releases.
     pub fn values(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.0.values()
     }
 
-    /// All of them in the order of their ids.
+    /// Iterates over all tasks in ID order.
     pub fn in_order(&self) -> impl Iterator<Item = &Task> {
         let mut tasks: Vec<(TaskId, &Task)> = self.values().map(|task| (task.id, task.as_ref())).collect();
         tasks.sort_unstable_by_key(|(id, _)| *id);
         tasks.into_iter().map(|(_, task)| task)
     }
 
-    /// Those that differ in a later version, as they were and as they are. Costs what differs.
+    /// Returns the old and new version of each task that differs in `later`. The cost is proportional to the
+    /// difference.
     pub fn changes<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = (Option<&'a Task>, Option<&'a Task>)> {
         self.0.diff(&later.0).map(|item| match item {
             DiffItem::Add(_, new) => (None, Some(new.as_ref())),
@@ -64,7 +65,7 @@ impl Tasks {
         })
     }
 
-    /// Puts it in the place of the one with its id, which is returned.
+    /// Inserts a task. Returns the previous task with the same ID, if any.
     pub(super) fn insert(&mut self, task: Task) -> Option<Arc<Task>> {
         self.0.insert(key(&task.id), Arc::new(task))
     }

@@ -1,5 +1,5 @@
-//! The store: the replicated state as the other rooms use it. Reads are free and consistent; changes are proposed and come back
-//! applied or refused.
+//! The store: the interface to the replicated state for other modules. Reads are cheap, consistent snapshots. Changes
+//! are proposed through Raft and are either applied or rejected.
 
 pub(crate) mod replica;
 #[cfg(test)]
@@ -20,44 +20,44 @@ use crate::state::codec::CodecError;
 use crate::state::{Command, Entry, Event, IdSource, Refusal, State, codec};
 use replica::{Shared, StateReplica};
 
-/// What came of a proposal.
+/// The result of a successful proposal.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// The state before.
+    /// The state before the entry was applied.
     pub before: Arc<State>,
-    /// The state after.
+    /// The state after the entry was applied.
     pub after: Arc<State>,
-    /// What was touched.
+    /// The objects that the entry changed.
     pub events: Vec<Event>,
 }
 
-/// Who wants a change, and by which request.
+/// The actor and request ID of a proposed change.
 #[derive(Debug, Clone, Default)]
 pub struct Asked {
-    /// As the journal names them; empty: the managers themselves.
+    /// The user's name in the audit log. Empty for changes made by the managers.
     pub by: String,
-    /// The request's number; 0: none. However often it is proposed, it changes the state once.
+    /// The idempotency key: a request changes the state at most once, however often it is proposed. 0 means none.
     pub request: u64,
 }
 
-/// The replicated state.
+/// This manager's handle to the replicated state.
 pub struct Store {
     node: NodeId,
-    /// What this manager knows of the log.
+    /// The feature level that this manager supports.
     level: u32,
     raft: Raft,
     shared: Arc<Shared>,
-    /// The state's version, when it has changed.
+    /// Publishes the state version after changes.
     news: watch::Sender<u64>,
     proposals: Proposals,
 }
 
 impl Store {
-    /// Opens the store under `data_dir`, a new one at the first start, and waits until everything that was ever acknowledged is
-    /// in the state.
+    /// Opens the store in `data_dir`, creating it on first start, and waits until every acknowledged entry has been
+    /// applied.
     ///
     /// # Errors
-    /// Files that can't be read or written, each by name.
+    /// Fails if a file cannot be read or written. The error names the file.
     pub async fn open(
         data_dir: &Path,
         node: NodeId,
@@ -74,22 +74,22 @@ impl Store {
         Ok(Self { node, level, raft, shared, news, proposals: Proposals::default() })
     }
 
-    /// What this manager knows of the log.
+    /// Returns the feature level that this manager supports.
     pub fn level(&self) -> u32 {
         self.level
     }
 
-    /// This node.
+    /// Returns the ID of the local node.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// This manager's part in Raft.
+    /// Returns the local Raft node.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// Managers that the leader has not heard of lately; only the leader knows.
+    /// Returns the managers that have not responded to the leader recently. Only the leader tracks this.
     pub fn unreachable(&self) -> Vec<NodeId> {
         let silent = self.raft.unreachable();
         if silent.is_empty() {
@@ -101,54 +101,54 @@ impl Store {
         state.nodes.values().filter(is_silent).map(|node| node.id).collect()
     }
 
-    /// The cluster that the store is of.
+    /// Returns the ID of the cluster that the store belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.raft.cluster()
     }
 
-    /// The state as it is now.
+    /// Returns a snapshot of the current state.
     pub fn snapshot(&self) -> Arc<State> {
         self.shared.state()
     }
 
-    /// The state's version, and changes of it: each, or a later one, is told within moments.
+    /// Returns a watch of the state version. Changes are published within milliseconds, and may be coalesced.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.news.subscribe()
     }
 
-    /// Whether this manager leads, and changes of that.
+    /// Returns a watch of this manager's Raft role.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.raft.leadership()
     }
 
-    /// Whether this manager leads now.
+    /// Returns whether this manager is currently the leader.
     pub fn leads(&self) -> bool {
         matches!(*self.raft.leadership().borrow(), Leadership::Leads { .. })
     }
 
-    /// Waits until Raft has ended.
+    /// Waits until Raft has stopped.
     pub async fn stopped(&self) {
-        // An error means that its last task is gone too.
+        // An error means that the task that publishes the role has exited too.
         let _ = self.raft.leadership().wait_for(|now| matches!(now, Leadership::Stopped { .. })).await;
     }
 
-    /// Makes all of the changes, or none.
+    /// Proposes `commands` as one atomic change and waits until it has been applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] by the state, [`Error::NotLeader`], [`Error::DiskFull`], [`Error::TooLarge`]; [`Error::Uncertain`] when
-    /// only time will tell.
+    /// Returns [`Error::Refused`] if the state machine rejects the change, or [`Error::NotLeader`], [`Error::DiskFull`]
+    /// or [`Error::TooLarge`]. [`Error::Uncertain`] means that the change may or may not be committed.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Applied, Error> {
         self.propose_for(&Asked::default(), commands).await
     }
 
-    /// The same for somebody. What was done already is told as done, with nothing touched.
+    /// Proposes `commands` on behalf of a user's request. A request that was already applied succeeds with no events.
     ///
     /// # Errors
-    /// As [`propose`](Self::propose).
+    /// Same as [`propose`](Self::propose).
     pub async fn propose_for(&self, asked: &Asked, commands: Vec<Command>) -> Result<Applied, Error> {
         let begin = std::time::Instant::now();
         let level = self.level_for(&commands);
-        // What nodes tell of themselves is true for older managers without what they do not know.
+        // Node reports stay valid for older managers when unsupported fields are stripped.
         let are_news =
             commands.iter().all(|it| matches!(it, Command::RegisterNode { .. } | Command::ReportStatuses { .. }));
         let asked = if self.shared.state().keeps_history() { asked.clone() } else { Asked::default() };
@@ -170,7 +170,8 @@ impl Store {
         result
     }
 
-    /// What every manager knows that has to apply these: more than before, if they say so.
+    /// Returns the feature level that `commands` must conform to: the level that they set, or else the cluster's
+    /// current level.
     fn level_for(&self, commands: &[Command]) -> u32 {
         let raised = commands.iter().find_map(|command| match command {
             Command::SetLevel { level } => Some(*level),
@@ -180,27 +181,27 @@ impl Store {
         raised.unwrap_or_else(now)
     }
 
-    /// What came of proposals.
+    /// Returns the proposal metrics.
     pub fn proposals(&self) -> &Proposals {
         &self.proposals
     }
 
-    /// Ends Raft and closes the files.
+    /// Stops Raft and closes its files.
     pub async fn shutdown(&self) {
         self.raft.shutdown().await;
     }
 }
 
-/// Wall time, read here and passed on as an argument.
+/// Returns the wall-clock time, which callers pass to the pure code as an argument.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// A source of ids that no other has.
+/// Returns a randomly seeded ID generator.
 ///
 /// # Errors
-/// [`Error::Random`].
+/// Returns [`Error::Random`] if the kernel provides no random bytes.
 pub fn id_source() -> Result<IdSource, Error> {
     let mut bits = [0; 16];
     SystemRandom::new().fill(&mut bits).map_err(|_| Error::Random)?;

@@ -1,4 +1,4 @@
-//! The state machine that Raft applies entries to, and the copy of its state that everybody reads.
+//! The state machine that Raft applies entries to, and the published copy of its state that readers use.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use super::Applied;
 use crate::raft::{Replica, Reply};
 use crate::state::{self, State, codec};
 
-/// Most milliseconds between two words of changes, one for each change that the first has told of: under many writes whoever waits for them
-/// looks at several together.
+/// Maximum pause between two change notifications, in milliseconds. The pause is 1 ms per change in the last
+/// notification, so that watchers handle changes in batches under heavy write load.
 const PAUSE_MAX: u64 = 10;
 
-/// Tells of changes until there is nobody left who makes any.
+/// Forwards state versions to watchers at a limited rate, until the sender of `versions` is dropped.
 pub async fn spread(mut versions: watch::Receiver<u64>, news: watch::Sender<u64>) {
     while versions.changed().await.is_ok() {
         let version = *versions.borrow_and_update();
@@ -22,7 +22,7 @@ pub async fn spread(mut versions: watch::Receiver<u64>, news: watch::Sender<u64>
     }
 }
 
-/// The newest state.
+/// The latest state, published for readers.
 #[derive(Default)]
 pub struct Shared {
     state: RwLock<Arc<State>>,
@@ -45,11 +45,11 @@ impl Shared {
     }
 }
 
-/// Owns the state; only Raft changes it.
+/// The owner of the state. Only Raft modifies it.
 pub struct StateReplica {
     state: Arc<State>,
     shared: Arc<Shared>,
-    /// What this manager knows of the log.
+    /// The feature level that this manager supports.
     level: u32,
 }
 

@@ -1,4 +1,4 @@
-//! The store on a real disk: restarts, watches, refusals, and a process that is killed while it writes.
+//! Tests of the store on a real disk: restarts, watches, rejected entries, and a process that is killed while writing.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -76,10 +76,12 @@ async fn a_refused_entry_changes_nothing() {
     store.shutdown().await;
 }
 
-/// Set in the child that [`nothing_acknowledged_is_lost_by_a_kill`] starts; the directory to write to.
+/// Environment variable that holds the data directory for the child process started by
+/// [`nothing_acknowledged_is_lost_by_a_kill`].
 const CHILD_DIR: &str = "ORCA_TEST_STORE_DIR";
 
-/// Proposes without end, a line for each acknowledgement. A test only so that the parent can start it from its own executable.
+/// Proposes in an endless loop and prints a line for each acknowledgement. This is a test only so that the parent can
+/// run it from the same executable.
 #[tokio::test]
 async fn child_that_proposes() {
     let Some(dir) = std::env::var_os(CHILD_DIR).map(PathBuf::from) else { return };
@@ -92,7 +94,7 @@ async fn child_that_proposes() {
             async move { store.propose(vec![register(number)]).await.map(|_| number) }
         });
         for acknowledged in futures::future::join_all(proposals).await {
-            // One write a line, so that a kill leaves no line that was not acknowledged.
+            // Write each line with a single call, so that a kill cannot leave a partial line.
             std::io::stdout().write_all(format!("acknowledged {}\n", acknowledged.unwrap()).as_bytes()).unwrap();
         }
     }

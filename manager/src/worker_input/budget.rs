@@ -1,4 +1,4 @@
-//! Rate limits for writes to the Raft log that workers cause: a token bucket per account, kept as a deadline (GCRA).
+//! Rate limits for Raft log writes caused by workers: a token bucket per account, stored as a deadline (GCRA).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use model::NodeId;
 const PER_WRITE: Duration = Duration::from_millis(50);
 /// The cost of one byte: 250 kB per second.
 const PER_BYTE: Duration = Duration::from_micros(4);
-/// How far an account may run ahead: 200 writes, or 2.5 MB.
+/// The burst allowance of an account: 200 writes, or 2.5 MB.
 const BURST: Duration = Duration::from_secs(10);
 
-/// What a write is charged to. The accounts are separate so that a busy node can still reconnect.
+/// The account that a write is charged to. The accounts are separate so that a busy node can still reconnect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
     /// A node's task statuses.
@@ -25,7 +25,7 @@ pub enum Account {
     Joins,
 }
 
-/// The accounts that have been charged recently.
+/// The rate limit state of all accounts that have been charged recently.
 #[derive(Debug, Clone, Default)]
 pub struct Budgets {
     paid_until: BTreeMap<Account, Duration>,
@@ -35,7 +35,7 @@ impl Budgets {
     /// Charges one write of `bytes` to `account`. `now` is monotonic time.
     ///
     /// # Errors
-    /// The time to wait before trying again, if the budget is used up. Nothing is charged then.
+    /// If the budget is used up, charges nothing and returns the time to wait before retrying.
     pub fn try_spend(&mut self, account: Account, bytes: usize, now: Duration) -> Result<(), Duration> {
         if !self.paid_until.contains_key(&account) {
             self.paid_until.retain(|_, until| *until > now);

@@ -1,4 +1,4 @@
-//! What a node reports about itself.
+//! Validates the description that a node reports about itself.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,25 +9,26 @@ use super::{Rejection, Sender};
 use crate::assignment::attached_size;
 use crate::state::{BRIDGE, State};
 
-/// Bytes of a host, container, volume or DNS name (RFC 1035, 2.3.4).
+/// Maximum bytes in a host, container, volume or DNS name (RFC 1035, 2.3.4).
 const NAME_MAX: usize = 255;
-/// Bytes of an architecture, operating system, version or digest prefix.
+/// Maximum bytes in an architecture, operating system, version or digest prefix.
 const WORD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
-// Bytes of whole lists. Together they keep a description near 1 MiB.
+// Maximum total bytes per list. Together they limit a description to about 1 MiB.
 const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
-/// In a larger cluster the lists shrink in proportion, so that a join token cannot add gigabytes to the state.
+/// The cluster size beyond which the list limits shrink proportionally, so that a join token cannot add gigabytes to
+/// the state.
 const FULL_SIZE_NODES: usize = 64;
 const DIVISOR_MAX: usize = 16;
-// Numbers of entries.
+// Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
 const IMAGES_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
-/// Bytes of a SHA-256 digest.
+/// Length of the CA's SHA-256 digest in bytes.
 const AUTHORITY_LEN: usize = 32;
 /// The shortest hostname that is compared with node ids. Shorter ones could match by chance.
 const ID_PREFIX_MIN: usize = 8;
@@ -35,7 +36,7 @@ const ID_PREFIX_MIN: usize = 8;
 /// Returns the description to store for `sender`: bounded in size and free of control characters.
 ///
 /// # Errors
-/// For workers only: [`Rejection::Hostname`], [`Rejection::EndpointInUse`].
+/// For workers only, returns [`Rejection::Hostname`] or [`Rejection::EndpointInUse`].
 pub fn validate_description(
     state: &State,
     sender: Sender,
@@ -108,7 +109,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
     }
 }
 
-/// Names are dropped rather than repaired, because a repaired name would identify something else.
+/// Returns whether `name` is valid. Invalid names are dropped rather than repaired, because a repaired name would
+/// identify something else.
 fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.contains(is_control)
 }
@@ -127,7 +129,8 @@ fn bound_claim(claim: AddressClaim) -> AddressClaim {
     AddressClaim { container: line(&claim.container, NAME_MAX), verdict, ..claim }
 }
 
-/// Commands accept a hostname wherever they accept an id, so `node update --label-add` could hit the wrong node.
+/// Rejects a hostname that is a prefix of another node's ID. Commands accept a hostname wherever they accept an ID, so
+/// `node update --label-add` could hit the wrong node.
 fn check_hostname(state: &State, node: NodeId, hostname: &str) -> Result<(), Rejection> {
     let is_unchanged = state.nodes.get(&node).is_some_and(|known| known.description.hostname == hostname);
     if is_unchanged || hostname.len() < ID_PREFIX_MIN {
@@ -139,12 +142,13 @@ fn check_hostname(state: &State, node: NodeId, hostname: &str) -> Result<(), Rej
     }
 }
 
-/// Where other nodes send packets and image requests for this node.
+/// Returns the endpoints to which other nodes send packets and image requests for this node.
 fn endpoints(end: &MeshEnd) -> impl Iterator<Item = SocketAddr> + use<> {
     [end.endpoint()].into_iter().chain(end.images)
 }
 
-/// Whether an endpoint can be a node's. Loopback only can in a cluster that runs on one machine.
+/// Returns whether `endpoint` is a plausible node endpoint. Loopback addresses are allowed only if the cluster runs on
+/// one machine.
 fn is_reachable(state: &State, endpoint: SocketAddr) -> bool {
     let address = endpoint.ip().to_canonical();
     let is_loopback = |text: &str| text.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback());
@@ -162,8 +166,8 @@ pub(super) fn is_unicast(address: IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast() && address != IpAddr::from([255; 4])
 }
 
-/// Refuses to move a node onto a live node's endpoint. A node's recorded addresses always pass, so that a worker cannot lock
-/// another node out by taking its endpoint while it restarts.
+/// Rejects moving a node onto a live node's endpoint. A node's recorded addresses always pass, so that a worker cannot
+/// lock another node out by taking its endpoint while it restarts.
 fn check_endpoint(state: &State, node: NodeId, endpoint: SocketAddr) -> Result<(), Rejection> {
     let canonical = |at: SocketAddr| (at.ip().to_canonical(), at.port());
     let holds =

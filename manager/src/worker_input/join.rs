@@ -1,4 +1,4 @@
-//! Joining with a token, and a node's advertise address.
+//! Validates join requests and advertise addresses.
 
 use std::net::IpAddr;
 
@@ -8,11 +8,12 @@ use super::Rejection;
 use super::text::line;
 use crate::state::State;
 
-/// Nodes in the cluster, including those that have left and were not removed.
+/// Maximum number of nodes in the cluster, including those that have left and were not removed.
 ///
 /// Every session holds a copy of the peer list, so the leader's memory grows with the square of this number.
 const NODES_MAX: usize = 1_000;
-/// Nodes that have a certificate but have never opened a session. An honest node is pending for about a second.
+/// Maximum number of nodes that have a certificate but have never opened a session. An honest node is pending for about
+/// a second.
 const PENDING_MAX: usize = 256;
 
 /// A request with a valid join token.
@@ -26,15 +27,16 @@ pub struct Join<'a> {
     pub is_signed: bool,
 }
 
-/// Returns the id of the joining node: `fresh`, unless the request repeats a join whose response was lost.
+/// Returns the ID for the joining node: `fresh`, unless the request retries a join whose response was lost.
 ///
-/// A node that has ever opened a session is never returned, so a join cannot inherit labels, tasks or leases.
+/// The ID of a node that has ever opened a session is never returned, so a join cannot inherit labels, tasks or leases.
 ///
 /// # Errors
-/// [`Rejection::UnsignedKey`]; [`Rejection::TooManyNodes`] for a worker token, so that managers can still be added.
+/// Returns [`Rejection::UnsignedKey`] for an unsigned request with a known key. Returns [`Rejection::TooManyNodes`]
+/// only for a worker token, so that managers can still be added.
 pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId, Rejection> {
     let same_key = || state.nodes.values().filter(|node| node.key == join.key);
-    // Every node shows its public key to whoever connects.
+    // A public key proves nothing: every node presents it to any client that connects.
     if !join.is_signed && same_key().next().is_some() {
         return Err(Rejection::UnsignedKey);
     }
@@ -55,7 +57,7 @@ pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId,
 /// Returns an advertise address in canonical form. An empty address, which means "not given", stays empty.
 ///
 /// # Errors
-/// [`Rejection::Address`] if it is not an IP address.
+/// Returns [`Rejection::Address`] if `address` is not an IP address.
 pub fn validate_address(address: &str) -> Result<String, Rejection> {
     match address.parse::<IpAddr>() {
         Ok(parsed) => Ok(parsed.to_canonical().to_string()),
@@ -69,7 +71,7 @@ pub fn validate_address(address: &str) -> Result<String, Rejection> {
 /// A worker cannot move to a live node's address. That is not an error, because the renewal must succeed anyway.
 ///
 /// # Errors
-/// As [`validate_address`].
+/// Same as [`validate_address`].
 pub fn validate_move(state: &State, node: &Node, address: &str) -> Result<Option<String>, Rejection> {
     let address = validate_address(address)?;
     let is_taken = || state.nodes.values().any(|other| other.state == NodeState::Ready && other.address == address);

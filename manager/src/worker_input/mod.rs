@@ -1,7 +1,7 @@
 //! Validation of everything a node sends, before it is proposed to the Raft log (ADR 45). Pure.
 //!
-//! Oversized or unprintable values are repaired rather than rejected, so an honest node with unusual data keeps its session.
-//! Statements about things that belong to another node are dropped or rejected.
+//! Oversized or unprintable values are repaired rather than rejected, so an honest node with unusual data keeps its
+//! session. Reports about objects that belong to another node are dropped or rejected.
 
 mod budget;
 mod description;
@@ -25,19 +25,19 @@ pub use status::validate_status;
 /// The authenticated node that sent a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sender {
-    /// The node's id.
     pub node: NodeId,
-    /// A manager's messages are bounded too, but ownership is not checked: a manager can write to the log anyway.
+    /// The sender's effective role. A manager's messages are bounded too, but ownership is not checked, because a
+    /// manager can write to the log anyway.
     pub role: NodeRole,
 }
 
 impl Sender {
-    /// Returns what `caller`, who authenticated as `node` earlier, counts as in `state`.
+    /// Returns the current identity and role of `caller`, which authenticated as `node` earlier.
     ///
     /// Call this for every message of a stream, so that removal and demotion take effect on open streams.
     ///
     /// # Errors
-    /// [`Rejection::NotMember`] if the node has left the cluster or was removed.
+    /// Returns [`Rejection::NotMember`] if the node has left the cluster or was removed.
     pub fn current(state: &State, caller: Caller, node: NodeId) -> Result<Self, Rejection> {
         let known = state.nodes.get(&node).filter(|known| !known.key.is_empty());
         let role = match (caller, known) {
@@ -48,15 +48,14 @@ impl Sender {
         Ok(Self { node, role })
     }
 
-    /// Whether the sender is untrusted.
+    /// Returns whether the sender is a worker, and therefore untrusted.
     pub fn is_worker(self) -> bool {
         self.role == NodeRole::Worker
     }
 }
 
-/// Why a node's request is refused.
+/// The reason why a node's request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum Rejection {
     #[error("node {node} was removed from the cluster, or has left it: run `orca swarm leave --force` there")]
     NotMember { node: NodeId },

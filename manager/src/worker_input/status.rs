@@ -1,4 +1,4 @@
-//! What a node reports about its tasks.
+//! Validates the task statuses that a node reports.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,17 +11,18 @@ use super::text::paragraph;
 use crate::assignment::is_of;
 use crate::state::{BRIDGE, State};
 
-// Bytes.
+// Maximum lengths in bytes.
 const MESSAGE_MAX: usize = 1 << 10;
 const ERROR_MAX: usize = 8 << 10;
-/// Agents start counting at their clock's nanoseconds, which fit an `i64`. Managers need higher revisions to orphan a task.
+/// Highest accepted status revision. Agents start counting at their clock's nanoseconds, which fit an `i64`. Managers
+/// need higher revisions to orphan a task.
 const REVISION_MAX: u64 = u64::MAX - u32::MAX as u64;
 
 /// Returns the status to store for a task, or `None` if the report is to be ignored.
 ///
-/// A report is ignored if it is stale, is about another node's task, or names another node's container. Text is bounded and
-/// stripped of control characters. Addresses that a worker's task cannot have are removed, since other nodes put them into DNS
-/// and their load balancers.
+/// A report is ignored if it is stale, is about another node's task, or names another node's container. Text is bounded
+/// and stripped of control characters. Addresses that a worker's task cannot have are removed, since other nodes put
+/// them into DNS and their load balancers.
 pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: TaskStatus) -> Option<TaskStatus> {
     let task = state.tasks.get(&task).filter(|task| task.node == Some(sender.node))?;
     if status.revision > REVISION_MAX || !task.status.accepts(&status) {
@@ -78,14 +79,15 @@ fn retain(attachment: &Attachment, is_valid: impl Fn(IpAddr) -> bool) -> Attachm
     Attachment { network: attachment.network, addresses }
 }
 
-/// Whether the address is fixed in the task's spec, or is leased to its node and not fixed for a task elsewhere.
+/// Returns whether the task may use `address`. It must be static in the task's spec, or be in its node's address blocks
+/// and not static for a task on another node.
 fn owns(state: &State, task: &Task, (network, spec): (&Network, &AttachmentSpec), address: IpAddr) -> bool {
     let fixes = |spec: &AttachmentSpec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(address));
     let holds = |other: &Task| other.node != task.node && other.spec.network.attachments().iter().any(fixes);
     fixes(spec) || task.node.is_some_and(|node| is_of(network, address, node)) && !state.addressed_tasks().any(holds)
 }
 
-/// Whether an address can be on a node-local network without standing for something else on other nodes.
+/// Returns whether `address` can be on a node-local network without referring to something else on other nodes.
 fn may_be_local(state: &State, address: IpAddr) -> bool {
     let mut subnets = state.networks.values().flat_map(|network| &network.subnets);
     let text = address.to_string();

@@ -28,7 +28,7 @@ fn mesh(key: u8, address: &str) -> NodeDescription {
     NodeDescription { mesh: Some(MeshEnd { key, address, port: 2378, images: None, mtu: None }), ..description() }
 }
 
-/// An open cluster of two workers, each with an assigned task of `web` on these networks.
+/// Returns a swarm of two workers, each with an assigned `web` task on `networks`.
 fn cluster(networks: Vec<AttachmentSpec>) -> World {
     let mut world = World::new(0);
     let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
@@ -54,7 +54,7 @@ fn running(id: u8, attachments: Vec<Attachment>) -> TaskStatus {
     TaskStatus { state: TaskState::Running, revision: 9, container, ..TaskStatus::default() }
 }
 
-/// Whether an address that worker 1 reports for its task is stored.
+/// Returns whether an address that worker 1 reports for its task is stored.
 fn keeps(world: &World, network: NetworkId, address: IpAddr) -> bool {
     let sent = running(1, vec![Attachment { network, addresses: vec![address] }]);
     validate_status(&world.state, worker(1), task_on(world, 1).id, sent.clone()) == Some(sent)
@@ -90,7 +90,7 @@ fn reports_about_other_nodes_tasks_and_containers_are_ignored() {
     assert!(is_taken(own, running(1, Vec::new())));
     assert!(!is_taken(own, running(2, Vec::new())));
     assert!(!is_taken(other, TaskStatus { revision: 10, ..running(1, Vec::new()) }));
-    // The managers could never orphan it.
+    // With the maximum revision, the managers could never orphan the task.
     assert!(!is_taken(own, TaskStatus { revision: u64::MAX, ..running(1, Vec::new()) }));
 }
 
@@ -161,7 +161,7 @@ fn a_worker_cannot_take_another_nodes_id_or_endpoint() {
     let mut sent = mesh(1, "192.0.2.1");
     sent.mesh.as_mut().unwrap().images = "192.0.2.2:2377".parse().ok();
     assert_eq!(check(&world, 1, sent), Ok(mesh(1, "192.0.2.1")));
-    // Taking it while the owner restarts does not lock the owner out.
+    // Taking an endpoint while its owner restarts does not lock the owner out.
     world.take([Command::RegisterNode { node: node(2), description: description() }]);
     world.take([Command::RegisterNode { node: node(1), description: mesh(1, "192.0.2.2") }]);
     assert!(check(&world, 2, mesh(2, "192.0.2.2")).is_ok());
@@ -242,8 +242,7 @@ fn cluster_with_private_network() -> World {
     let mut web = ServiceSpec { network: NetworkMode::Networks(vec![on("private")]), ..service("web") };
     web.placement.constraints.push(format!("node.id=={}", node(1)).parse().unwrap());
     let networks = vec![NetworkSpec { attachable: false, ..network("private", &[]) }];
-    world
-        .take([Command::WithdrawService { service: world.service("web").id, seen: world.service("web").meta.version }]);
+    world.take([Command::RemoveService { service: world.service("web").id, seen: world.service("web").meta.version }]);
     world.converge();
     world.up(Stack { networks, ..stack([web]) }).unwrap();
     world.converge();

@@ -1,8 +1,9 @@
-//! Bounds for strings and lists.
+//! Size limits and sanitization for strings and lists.
 
 const TRUNCATED: &str = "...";
 
-/// Whether a character can control a terminal or reorder the text around it (Unicode category Cc, and UAX #9 controls).
+/// Returns whether a character can control a terminal or reorder the text around it (Unicode category Cc, and UAX #9
+/// controls).
 pub(super) fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -12,7 +13,7 @@ pub(super) fn line(text: &str, max_bytes: usize) -> String {
     sanitize(text, max_bytes, is_control)
 }
 
-/// Like [`line`], but keeps newlines and tabs, which errors that quote a program's output contain.
+/// Like [`line`], but keeps newlines and tabs, which occur in errors that quote a command's output.
 pub(super) fn paragraph(text: &str, max_bytes: usize) -> String {
     sanitize(text, max_bytes, |character| is_control(character) && !matches!(character, '\n' | '\t'))
 }

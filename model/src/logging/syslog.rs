@@ -7,94 +7,85 @@ use serde::{Deserialize, Serialize};
 
 use super::LogError;
 
-/// The port of syslog over UDP (RFC 5426), which Docker takes for TCP too.
+/// The default port of syslog over UDP (RFC 5426). Docker also uses it for TCP.
 const PORT: u16 = 514;
-/// `daemon`.
+/// The number of the `daemon` syslog facility.
 const DAEMON: u8 = 3;
 
-/// Where a syslog server listens.
+/// The resolved address of a syslog server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SyslogAddress {
-    /// A datagram socket of this machine.
+    /// The path of a Unix datagram socket.
     Unixgram(String),
-    /// A stream socket of this machine.
+    /// The path of a Unix stream socket.
     Unix(String),
-    /// Over UDP.
     Udp(SocketAddr),
-    /// Over TCP.
     Tcp(SocketAddr),
-    /// Over TLS.
     Tls(SocketAddr),
 }
 
-/// Where a syslog server listens, as it was said: its host may have a name.
+/// The address of a syslog server as the user specified it. The hostname is not resolved yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SyslogServer {
-    /// A datagram socket of this machine.
+    /// The path of a Unix datagram socket.
     Unixgram(String),
-    /// A stream socket of this machine.
+    /// The path of a Unix stream socket.
     Unix(String),
-    /// Elsewhere.
+    /// A server reached over the network.
     Remote {
-        /// How it is reached.
         transport: SyslogTransport,
-        /// A name or an address.
+        /// A hostname or IP address.
         host: String,
-        /// Its port.
         port: u16,
     },
 }
 
-/// How a syslog server is reached.
+/// The transport protocol for a remote syslog server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyslogTransport {
-    /// UDP.
     Udp,
-    /// TCP.
     Tcp,
     /// TLS over TCP.
     Tls,
 }
 
-/// Whom to trust, and who one is, where a server is reached by TLS.
+/// The TLS options for a syslog server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SyslogTlsOptions {
-    /// The server's CAs; else the system's.
+    /// The CA file used to verify the server. `None` uses the system's CAs.
     pub ca: Option<PathBuf>,
-    /// The client's certificate.
+    /// The client certificate file.
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// The client's private key file.
     pub key: Option<PathBuf>,
-    /// Any certificate will do.
+    /// Skip verification of the server's certificate.
     pub skip_verify: bool,
 }
 
-/// How messages are written.
+/// The format of syslog messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SyslogFormat {
-    /// As programs of the same machine do it: RFC 3164 without a host name.
+    /// RFC 3164 without a hostname, as used by local processes.
     #[default]
     Local,
     /// RFC 3164.
     Rfc3164,
-    /// RFC 5424, times in seconds.
+    /// RFC 5424 with timestamps in seconds.
     Rfc5424,
-    /// RFC 5424, times in microseconds.
+    /// RFC 5424 with timestamps in microseconds.
     Rfc5424Micro,
 }
 
 /// The `syslog-*` options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyslogOptions {
-    /// Where the server is.
     pub server: SyslogServer,
-    /// The facility's number.
+    /// The syslog facility number.
     pub facility: u8,
-    /// How messages are written.
     pub format: SyslogFormat,
-    /// For a server that is reached by TLS.
+    /// Used only with a `tcp+tls://` address.
     pub tls: SyslogTlsOptions,
 }
 
@@ -133,7 +124,7 @@ impl SyslogOptions {
         Ok(())
     }
 
-    /// Why an option makes no sense beside the others: its name, and the reason.
+    /// Returns the name of an option that conflicts with the others, and the reason.
     pub(super) fn contradiction(&self) -> Option<(&'static str, &'static str)> {
         let SyslogTlsOptions { ca, cert, key, skip_verify } = &self.tls;
         let is_tls = matches!(self.server, SyslogServer::Remote { transport: SyslogTransport::Tls, .. });

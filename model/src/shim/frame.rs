@@ -1,61 +1,60 @@
-//! Frames on a shim's socket: a length (4 bytes, big endian, counting what follows), one byte of [`Kind`], the payload.
+//! Framing for the shim socket. A frame is a 4-byte big-endian length of the remainder, one [`Kind`] byte, and the
+//! payload.
 //!
-//! Encoding and decoding are pure and bounded; who owns the socket does the reading and writing.
+//! Encoding and decoding are pure and bounded. The caller performs the socket I/O.
 
 use thiserror::Error;
 
-/// Most bytes that a frame may have after its length field.
+/// The maximum size of a frame in bytes, excluding the length field.
 pub const MAX_FRAME: usize = 1 << 20;
-/// Most payload bytes of a frame.
+/// The maximum size of a frame's payload in bytes.
 pub const MAX_PAYLOAD: usize = MAX_FRAME - 1;
-/// Bytes before the payload.
+/// The size of the frame header in bytes.
 pub const HEADER: usize = 5;
 
-/// Bytes that a shim's socket is asked to hold in each direction, as far as everybody may (socket(7)): by itself it takes less than a frame of
-/// input, and who writes one waits in the middle of it.
+/// The buffer size in bytes requested for each direction of a shim's socket, capped by the unprivileged limit
+/// (socket(7)). The default buffer is smaller than one input frame, so a writer would block mid-frame.
 pub const SOCKET_BUFFER: usize = 1 << 20;
 
-/// What a payload is.
+/// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// JSON of a [`Request`](super::Request) or [`Reply`](super::Reply).
+    /// A JSON-encoded [`Request`](super::Request) or [`Reply`](super::Reply).
     Control = 0,
-    /// Bytes for a process's standard input.
+    /// Data for a process's standard input.
     Stdin = 1,
-    /// Bytes of its standard output, or of its terminal.
+    /// Data from a process's standard output or terminal.
     Stdout = 2,
-    /// Bytes of its standard error.
+    /// Data from a process's standard error.
     Stderr = 3,
 }
 
-/// A frame inside somebody's buffer.
+/// A decoded frame that borrows its payload from the input buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What the payload is.
     pub kind: Kind,
-    /// The bytes.
     pub payload: &'a [u8],
 }
 
-/// Why bytes are no frame.
+/// The error returned for an invalid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The length field exceeds [`MAX_FRAME`].
     #[error("a frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(usize),
-    /// The length field is 0: not even a kind.
+    /// The length field is 0, so the frame has no kind byte.
     #[error("a frame has no kind byte")]
     Empty,
-    /// The kind byte is none of [`Kind`].
+    /// The kind byte is not a known [`Kind`].
     #[error("frame kind {0} is unknown; the other side speaks a newer protocol")]
     UnknownKind(u8),
 }
 
-/// The bytes before a payload of this length, for those who send both with one call.
+/// Returns the header for a payload of `payload` bytes, for callers that send both with one vectored write.
 ///
 /// # Errors
-/// [`FrameError::TooLong`] if the payload exceeds [`MAX_PAYLOAD`].
+/// Returns [`FrameError::TooLong`] if the payload exceeds [`MAX_PAYLOAD`].
 pub fn header(kind: Kind, payload: usize) -> Result<[u8; HEADER], FrameError> {
     let length = payload.saturating_add(1);
     let prefix = u32::try_from(length).ok().filter(|_| length <= MAX_FRAME).ok_or(FrameError::TooLong(length))?;
@@ -66,7 +65,7 @@ pub fn header(kind: Kind, payload: usize) -> Result<[u8; HEADER], FrameError> {
 /// Appends one frame to `out`.
 ///
 /// # Errors
-/// [`FrameError::TooLong`] if the payload exceeds [`MAX_PAYLOAD`]; `out` is unchanged then.
+/// Returns [`FrameError::TooLong`] and leaves `out` unchanged if the payload exceeds [`MAX_PAYLOAD`].
 pub fn encode(kind: Kind, payload: &[u8], out: &mut Vec<u8>) -> Result<(), FrameError> {
     let header = header(kind, payload.len())?;
     out.reserve(HEADER + payload.len());
@@ -75,10 +74,11 @@ pub fn encode(kind: Kind, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Frame
     Ok(())
 }
 
-/// Reads the first frame of `bytes`: the frame and how many bytes it took, or `None` if more bytes are needed.
+/// Decodes the first frame in `bytes`. Returns the frame and the number of bytes consumed, or `None` if more bytes are
+/// needed.
 ///
 /// # Errors
-/// If no continuation could make a frame of it. The connection is beyond repair then.
+/// Returns an error if the bytes cannot start a valid frame. The connection is unusable after that.
 pub fn decode(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, FrameError> {
     let Some((prefix, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_be_bytes(*prefix) as usize;

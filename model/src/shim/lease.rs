@@ -1,11 +1,12 @@
-//! What a container waits for that must not run twice: the lease of its node, in a file that the agent writes anew whenever a manager
-//! renews it. The shim keeps to it though the agent is dead or stands still.
+//! The lease file that fences singleton containers. The agent rewrites the file whenever a manager renews the node's
+//! lease. The shim enforces the lease even if the agent is dead or hung.
 //!
 //! ```text
 //! orca-lease 1
 //! 5023000000000
 //! ```
-//! The number is when it ends: nanoseconds of CLOCK_BOOTTIME, which goes on while the machine sleeps.
+//! The number is the expiry time in nanoseconds of `CLOCK_BOOTTIME`, which keeps counting while the machine is
+//! suspended.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,22 +15,23 @@ use serde::{Deserialize, Serialize};
 
 const FIRST_LINE: &str = "orca-lease 1\n";
 
-/// The container may run as long as its node has a lease.
+/// The lease settings of a container that may run only while its node holds a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The file.
+    /// The path of the lease file.
     pub file: PathBuf,
-    /// So long after the lease's end it is killed; until then the agent ends it as ever.
+    /// The time after the lease expires at which the shim kills the container. Until then, the agent can stop it
+    /// gracefully.
     pub grace: Duration,
 }
 
-/// What the file holds for a lease that ends then.
+/// Returns the contents of the lease file for a lease that expires at `until`.
 #[must_use]
 pub fn lease_text(until: Duration) -> String {
     format!("{FIRST_LINE}{}\n", until.as_nanos())
 }
 
-/// When the lease ends that such a file holds; `None` for another one.
+/// Parses a lease file and returns the expiry time, or `None` if the file is malformed.
 #[must_use]
 pub fn parse_lease(text: &str) -> Option<Duration> {
     let nanos = text.strip_prefix(FIRST_LINE)?.strip_suffix('\n')?;

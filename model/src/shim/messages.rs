@@ -1,222 +1,223 @@
 //! Control messages on a shim's socket, sent as the JSON payload of [`frame::Kind::Control`](super::frame::Kind).
 //!
-//! A client begins with [`Request::Hello`]. Every other request gets exactly one direct reply, in order. [`Request::Exec`]
-//! and [`Request::Attach`] turn the connection into a stream: output frames arrive until [`Reply::ExecExit`] or
-//! [`Reply::Exit`], and `Kill`, `Resize` and `CloseStdin` then concern that stream's process.
+//! A client starts with [`Request::Hello`]. Every other request gets exactly one direct reply, in order.
+//! [`Request::Exec`] and [`Request::Attach`] turn the connection into a stream. Output frames then arrive until
+//! [`Reply::ExecExit`] or [`Reply::Exit`], and `Kill`, `Resize` and `CloseStdin` apply to that stream's process.
 //!
-//! Two descriptors may come with the hello: pipes for the input and output of this connection's exec (ADR 39).
+//! The hello may carry two file descriptors: the input and output pipes for this connection's exec (ADR 39).
 
 use serde::{Deserialize, Serialize};
 
 use super::{ExitRecord, Failure, TerminalSize};
 
-/// What a client asks.
+/// A request from a client to a shim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
 pub enum Request {
-    /// Must be the first. An unknown version is refused with an error that names both, and the connection closed.
+    /// Must be the first request. If the version is unknown, the shim returns an error that names both versions and
+    /// closes the connection.
     Hello {
         /// The client's [`PROTOCOL_VERSION`](super::PROTOCOL_VERSION).
         version: u32,
     },
-    /// Runs the created container. Reply: [`Reply::Started`] once the command has been executed.
+    /// Starts the created container. Reply: [`Reply::Started`], once the command has been executed.
     Start,
     /// Sends a signal. Reply: [`Reply::Ok`].
     Kill {
-        /// Number, 1 to 64.
+        /// The signal number, from 1 to 64.
         signal: i32,
-        /// To every process in the container's cgroup instead of the first process only.
+        /// Signal every process in the container's cgroup, not only the init process.
         #[serde(default)]
         all: bool,
     },
-    /// Runs one more process in the container. Replies: [`Reply::ExecStarted`], output, [`Reply::ExecExit`].
+    /// Runs an additional process in the container. Replies: [`Reply::ExecStarted`], output frames, then
+    /// [`Reply::ExecExit`].
     Exec(ExecRequest),
-    /// Follows the container's output from now on. Replies: [`Reply::Attached`], output, [`Reply::Exit`].
+    /// Streams the container's output from now on. Replies: [`Reply::Attached`], output frames, then [`Reply::Exit`].
     Attach {
-        /// This client's stdin frames go to the container.
+        /// Forward this client's stdin frames to the container.
         stdin: bool,
-        /// Wants standard output (with a terminal: everything).
+        /// Stream standard output. With a terminal, this is all output.
         stdout: bool,
-        /// Wants standard error.
+        /// Stream standard error.
         stderr: bool,
-        /// The container waits for this client when it reads slowly, rather than the client being cut off.
+        /// Apply backpressure to the container if this client reads slowly, instead of disconnecting the client.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         lossless: bool,
     },
     /// Sets the terminal's size. Reply: [`Reply::Ok`].
     Resize(TerminalSize),
-    /// Closes the process's standard input once what was sent before is written. Reply: [`Reply::Ok`].
+    /// Closes the process's standard input after writing any pending data. Reply: [`Reply::Ok`].
     CloseStdin,
-    /// Freezes all processes. Reply: [`Reply::Ok`].
+    /// Freezes all processes in the container. Reply: [`Reply::Ok`].
     Pause,
-    /// Thaws them. Reply: [`Reply::Ok`].
+    /// Thaws all processes in the container. Reply: [`Reply::Ok`].
     Resume,
-    /// Reply: [`Reply::State`].
+    /// Queries the container's state. Reply: [`Reply::State`].
     State,
-    /// Reply: [`Reply::Stats`].
+    /// Queries the container's resource usage. Reply: [`Reply::Stats`].
     Stats,
-    /// Reply: [`Reply::Exit`], when there is a record.
+    /// Waits for the container to exit. Reply: [`Reply::Exit`], once the exit record exists.
     Wait,
 }
 
-/// A process to run beside the container's first one.
+/// An additional process to run in a container (`docker exec`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecRequest {
-    /// The command and its arguments; not empty.
+    /// The command and its arguments. Must not be empty.
     pub args: Vec<String>,
-    /// `NAME=value` entries over the container's own environment.
+    /// `NAME=value` entries, merged over the container's environment.
     #[serde(default)]
     pub env: Vec<String>,
-    /// Working directory; `None` is the container's.
+    /// The working directory. `None` uses that of the container.
     #[serde(default)]
     pub cwd: Option<String>,
-    /// `name|uid[:group|gid]`, looked up in the container; `None` is the container's user.
+    /// The user as `name|uid[:group|gid]`, resolved in the container. `None` uses the container's user.
     #[serde(default)]
     pub user: Option<String>,
-    /// Supplementary groups besides those that `user` has in the container's `/etc/group`.
+    /// Supplementary groups in addition to those that `user` has in the container's `/etc/group`.
     #[serde(default)]
     pub additional_gids: Vec<u32>,
-    /// Whether to give it a pseudo-terminal.
+    /// Whether to allocate a pseudo-terminal.
     #[serde(default)]
     pub terminal: bool,
-    /// The terminal's first size.
+    /// The initial size of the terminal.
     #[serde(default)]
     pub terminal_size: Option<TerminalSize>,
-    /// Whether stdin frames of this connection are its standard input; else it is `/dev/null`.
+    /// Whether standard input is read from this connection's stdin frames. Otherwise it is `/dev/null`.
     #[serde(default)]
     pub stdin: bool,
-    /// Capabilities by name (`CAP_NET_ADMIN`); `None` is the container's own set.
+    /// Capabilities by name, such as `CAP_NET_ADMIN`. `None` uses the container's capabilities.
     #[serde(default)]
     pub capabilities: Option<Vec<String>>,
-    /// `Some(true)` sets `no_new_privs`; `None` is as the container has it.
+    /// `Some(true)` sets `no_new_privs`. `None` uses the container's setting.
     #[serde(default)]
     pub no_new_privileges: Option<bool>,
-    /// All capabilities and no seccomp filter (`docker exec --privileged`).
+    /// Grant all capabilities and disable seccomp (`docker exec --privileged`).
     #[serde(default)]
     pub privileged: bool,
-    /// Kill the process when this connection ends before it does; otherwise it runs on, its output discarded.
+    /// Kill the process if this connection closes first. Otherwise the process keeps running and its output is
+    /// discarded.
     #[serde(default)]
     pub kill_on_disconnect: bool,
 }
 
-/// What a shim answers.
+/// A reply from a shim to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
 pub enum Reply {
-    /// To [`Request::Hello`].
+    /// The reply to [`Request::Hello`].
     Hello {
         /// The shim's [`PROTOCOL_VERSION`](super::PROTOCOL_VERSION).
         version: u32,
-        /// Which container this is.
+        /// The id of the shim's container.
         container_id: String,
-        /// Which run of it.
+        /// The [`ShimSpec::run_generation`](super::ShimSpec::run_generation) of the current run.
         run_generation: u64,
     },
-    /// Done.
+    /// The request succeeded.
     Ok,
-    /// Refused or failed. The connection stays usable unless the class is
+    /// The request was rejected or failed. The connection stays usable unless the class is
     /// [`Protocol`](super::ErrorClass::Protocol).
     Error(Failure),
-    /// The container runs.
+    /// The container is running.
     Started {
-        /// Its first process, as the host numbers it.
+        /// The host PID of the container's init process.
         pid: i32,
-        /// When, in nanoseconds since the epoch.
+        /// The start time in nanoseconds since the Unix epoch.
         started_at: u64,
     },
     /// The command of [`Request::Exec`] was executed.
     ExecStarted {
-        /// Its process, as the host numbers it.
+        /// The host PID of the exec process.
         pid: i32,
     },
-    /// The process of [`Request::Exec`] ended and all its output has been sent.
+    /// The process of [`Request::Exec`] exited, and all its output has been sent.
     ExecExit {
         /// Exit code, or 128 + signal.
         exit_code: u8,
     },
-    /// Output follows.
+    /// The client is attached. Output frames follow.
     Attached,
-    /// This client read too slowly and is cut off; the log has everything.
+    /// The client read too slowly and is being disconnected. The log still has the complete output.
     Dropped {
-        /// Why, in words.
+        /// A human-readable reason.
         reason: String,
     },
-    /// To [`Request::State`].
+    /// The reply to [`Request::State`].
     State(State),
-    /// To [`Request::Stats`].
+    /// The reply to [`Request::Stats`].
     Stats(Box<Stats>),
-    /// The container ended.
+    /// The container exited.
     Exit(ExitRecord),
 }
 
-/// A container's life as its shim sees it.
+/// The state of a container, as reported by its shim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Where it is in its life.
     pub status: Status,
-    /// Its first process, as the host numbers it.
+    /// The host PID of the container's init process.
     pub pid: i32,
-    /// When it was started, in nanoseconds since the epoch.
+    /// The start time in nanoseconds since the Unix epoch.
     #[serde(default)]
     pub started_at: Option<u64>,
-    /// Running exec processes, as the host numbers them.
+    /// The host PIDs of running exec processes.
     #[serde(default)]
     pub execs: Vec<i32>,
-    /// Lines that could not be written to the log so far.
+    /// The number of lines that could not be written to the log so far.
     #[serde(default)]
     pub log_lines_lost: u64,
 }
 
-/// OCI's container states, and Docker's `paused`.
+/// The OCI container states, plus Docker's `paused`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// Made, not started.
+    /// Created but not started.
     Created,
-    /// Running.
     Running,
-    /// Frozen.
+    /// All processes are frozen.
     Paused,
-    /// Over; the exit record is being written.
+    /// The container has exited, and the exit record is being written.
     Stopped,
 }
 
-/// What a container uses. `None`: this kernel doesn't count it.
+/// The resource usage of a container. A field is `None` if the kernel does not report it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// When it was read, in nanoseconds since the epoch.
+    /// The sample time in nanoseconds since the Unix epoch.
     pub read_at: u64,
-    /// Bytes of memory in use, file cache included.
+    /// Memory usage in bytes, including the page cache.
     #[serde(default)]
     pub memory_usage: Option<u64>,
-    /// Bytes of inactive file cache; Docker's `MEM USAGE` is `memory_usage` less this.
+    /// Inactive page cache in bytes. Docker's `MEM USAGE` is `memory_usage` minus this value.
     #[serde(default)]
     pub memory_inactive_file: Option<u64>,
-    /// Limit in bytes; `None` also when unlimited.
+    /// The memory limit in bytes. Also `None` if unlimited.
     #[serde(default)]
     pub memory_limit: Option<u64>,
-    /// Processes killed for want of memory.
+    /// The number of processes that the OOM killer has killed.
     #[serde(default)]
     pub oom_kills: Option<u64>,
-    /// CPU time in nanoseconds.
+    /// Total CPU time in nanoseconds.
     #[serde(default)]
     pub cpu_total: Option<u64>,
-    /// Of it in user mode.
+    /// CPU time in user mode, in nanoseconds.
     #[serde(default)]
     pub cpu_user: Option<u64>,
-    /// Of it in the kernel.
+    /// CPU time in kernel mode, in nanoseconds.
     #[serde(default)]
     pub cpu_system: Option<u64>,
-    /// Periods in which the container was throttled.
+    /// The number of periods in which the container was throttled.
     #[serde(default)]
     pub cpu_throttled_periods: Option<u64>,
-    /// Nanoseconds for which it was throttled.
+    /// The total time for which the container was throttled, in nanoseconds.
     #[serde(default)]
     pub cpu_throttled_time: Option<u64>,
-    /// Processes and threads.
+    /// The number of processes and threads.
     #[serde(default)]
     pub pids: Option<u64>,
-    /// Their limit; `None` also when unlimited.
+    /// The limit on processes and threads. Also `None` if unlimited.
     #[serde(default)]
     pub pids_limit: Option<u64>,
     /// Bytes read from block devices.

@@ -1,17 +1,17 @@
-//! A user namespace of a container, and how its files are made to fit it.
+//! A container's user namespace, and the idmapped mounts that adapt file ownership to it.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Consecutive ids, as a line of `/proc/PID/uid_map` has them (user_namespaces(7)).
+/// A range of mapped ids, as in one line of `/proc/PID/uid_map` (user_namespaces(7)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRange {
-    /// The first one as the container numbers it.
+    /// The first id in the container.
     pub container: u32,
-    /// The same as the host numbers it.
+    /// The first id on the host.
     pub host: u32,
-    /// How many.
+    /// The number of ids in the range.
     pub count: u32,
 }
 
@@ -22,63 +22,61 @@ impl IdRange {
     }
 }
 
-/// Which user and group of the host stands for which of the container.
+/// The mapping from container uids and gids to host uids and gids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdMap {
-    /// Users.
     pub uids: Vec<IdRange>,
-    /// Groups.
     pub gids: Vec<IdRange>,
 }
 
 impl IdMap {
-    /// A container's user as the host numbers it; `None`: it has no such user.
+    /// Maps a container uid to the host uid. Returns `None` if it is unmapped.
     #[must_use]
     pub fn uid(&self, id: u32) -> Option<u32> {
         self.uids.iter().find_map(|range| range.host(id))
     }
 
-    /// A container's group as the host numbers it; `None`: it has no such group.
+    /// Maps a container gid to the host gid. Returns `None` if it is unmapped.
     #[must_use]
     pub fn gid(&self, id: u32) -> Option<u32> {
         self.gids.iter().find_map(|range| range.host(id))
     }
 
-    /// The container's root as the host numbers it.
+    /// Returns the host uid and gid of the container's root user.
     #[must_use]
     pub fn root(&self) -> Option<(u32, u32)> {
         Some((self.uid(0)?, self.gid(0)?))
     }
 }
 
-/// The users of a container that are not the host's. Layers are kept with the container's own ids and shown to it through
+/// The user namespace of a remapped container. Layers are stored with the container's ids and presented to it through
 /// idmapped mounts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
-    /// Where the user namespace is bound. It must equal the path in the OCI configuration.
+    /// The path at which the user namespace is bind-mounted. It must equal the path in the OCI configuration.
     pub namespace: PathBuf,
-    /// Its ids.
     pub map: IdMap,
-    /// A directory that anybody may reach. In its own mount namespace the shim mounts there what the container's first
-    /// process must reach by its path: with the host's permissions, that process is nobody.
+    /// A world-accessible staging directory. The container's init process is unprivileged on the host, so the shim
+    /// mounts the paths that it needs here, in the shim's mount namespace.
     pub stage: PathBuf,
-    /// What is put there beside the root file system.
+    /// The paths to stage in addition to the root filesystem.
     pub binds: Vec<StagedBind>,
 }
 
-/// Something of the host that a container's configuration names by the place where it is staged.
+/// A host path that the shim bind-mounts into the staging directory. The OCI configuration refers to the staged path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedBind {
-    /// On the host.
+    /// The path on the host.
     pub source: PathBuf,
-    /// Below [`Users::stage`].
+    /// The staged path, under [`Users::stage`].
     pub target: PathBuf,
-    /// Its files have the container's own ids, as layers have.
+    /// Whether the files are stored with the container's ids, like layers, and so need an idmapped mount.
     pub idmapped: bool,
-    /// It is a volume's, whose directory may be given to the container's root where the file system has no idmapped mounts.
+    /// Whether the source is a volume. Its directory may be chowned to the container's root if the filesystem does not
+    /// support idmapped mounts.
     #[serde(default)]
     pub volume: bool,
-    /// It is a namespace.
+    /// Whether the source is a namespace file.
     pub namespace: bool,
 }
 

@@ -1,22 +1,22 @@
-//! From a question's bytes to an answer's, or to the decision to forward.
+//! Turns a DNS query into an encoded response, or into the decision to forward it.
 
 use model::ContainerId;
 
 use super::message::{self, Code, Record, failure};
 use crate::resolve::{Kind, Outcome, Tables, lookup};
 
-/// What to do with a question.
+/// The action to take for a DNS query.
 #[derive(Debug)]
 pub enum Reply {
-    /// Send this.
+    /// Send this encoded response.
     Send(Vec<u8>),
-    /// Ask upstream.
+    /// Forward the query to the upstream servers.
     Forward,
-    /// Say nothing: it is no question, and an answer could be answered again.
+    /// Drop the message. It is not a query, and responding could start a loop.
     Ignore,
 }
 
-/// Whether an answer must fit a datagram.
+/// The transport of a DNS query, which limits the size of the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Transport {
     /// The response must fit the size that the query announces.
@@ -25,7 +25,7 @@ pub enum Transport {
     Tcp,
 }
 
-/// Decides about one message.
+/// Decides how to handle one DNS message received from the container `client`.
 pub fn reply(tables: &Tables, asker: ContainerId, bytes: &[u8], transport: Transport, rotation: usize) -> Reply {
     let question = match message::read(bytes) {
         Ok(question) => question,
@@ -101,7 +101,7 @@ mod tests {
         asks(name, RecordType::A, edns.map(|size| (size, 0)))
     }
 
-    /// The answer as another implementation reads it.
+    /// Resolves a query and parses the response with hickory, an independent DNS implementation.
     fn answer(bytes: &[u8], addresses: u8, transport: Transport) -> Message {
         match reply(&tables(addresses), ME, bytes, transport, 0) {
             Reply::Send(bytes) => Message::from_vec(&bytes).unwrap(),
@@ -169,7 +169,7 @@ mod tests {
         broken.truncate(15);
         assert_eq!(answer(&broken, 1, Transport::Udp).metadata.response_code, ResponseCode::FormErr);
         let later = asks("web.", RecordType::A, Some((1232, 1)));
-        // Its number is that of a signature that is wrong, too.
+        // Compare the number, because BADVERS shares code 16 with BADSIG.
         assert_eq!(u16::from(answer(&later, 1, Transport::Udp).metadata.response_code), 16);
         let mut response = question("web.", None);
         response[2] |= 0x80;
@@ -184,7 +184,7 @@ mod tests {
             }
         }
 
-        /// Whatever is changed in a question: what is answered can be read.
+        /// The response to a corrupted query is always a well-formed DNS message.
         #[test]
         fn damaged_questions_get_whole_answers(
             at in 4usize..60, byte: u8, length in 12usize..60, srv: bool, edns in proptest::option::of((any::<u16>(), 0u8..2))

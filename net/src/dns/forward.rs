@@ -1,4 +1,4 @@
-//! Asking upstream servers, from the host's namespace.
+//! Forwards DNS queries to upstream servers from the host's network namespace.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -12,18 +12,22 @@ use tokio::time::timeout;
 use super::answer::Transport;
 use super::message::Code;
 
-/// How long one server has; with three servers an answer or its failure is there before a stub resolver's own ten
-/// seconds (two tries of five) end.
+/// Timeout for one upstream server. With three servers, a response or failure still arrives within a stub resolver's 10
+/// s timeout (two attempts of 5 s).
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Bytes up to where a message's id ends.
+/// Length in bytes of the message ID at the start of a DNS message.
 pub(super) const ID_LEN: usize = 2;
 
-/// Asks the servers in turn over the asker's own transport, until one knows: where one fails or refuses, the next may not. The last
-/// answer counts, whose id is not the asker's. `None` when none answers.
+/// Queries the upstream servers in order, over the transport that the client used. Moves on to the next server after an
+/// error, a timeout, SERVFAIL or REFUSED.
+///
+/// Returns the last response received, or `None` if no server responds. The message ID of the response is not the
+/// client's.
 pub(super) async fn ask(servers: &[SocketAddr], question: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let mut last = None;
     for &server in servers.iter().take(3) {
-        // An id that the asker cannot know, and a new port each time: who would forge an answer must guess both.
+        // Use an unpredictable ID and a new source port for each query, so that an attacker must guess both to forge a
+        // response.
         let id = (RandomState::new().hash_one(question) as u16).to_be_bytes();
         let mut altered = question.to_vec();
         altered.get_mut(..ID_LEN)?.copy_from_slice(&id);
@@ -43,7 +47,7 @@ pub(super) async fn ask(servers: &[SocketAddr], question: &[u8], transport: Tran
     last
 }
 
-/// Whether a server could not answer, or would not.
+/// Returns whether the response code is SERVFAIL or REFUSED.
 fn is_failure(answer: &[u8]) -> bool {
     let code = answer.get(3).map(|flags| u16::from(flags & 0x0f));
     [Code::ServFail, Code::Refused].iter().any(|failure| code == Some(*failure as u16))
@@ -54,9 +58,9 @@ async fn ask_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(server).await?;
     socket.send(question).await?;
-    // The asker may have said that it takes datagrams of any length.
+    // The client may have advertised any UDP payload size.
     let mut answer = Vec::with_capacity(u16::MAX.into());
-    // Others' answers are passed over; the caller's timeout bounds this.
+    // Skip responses that do not match the query. The caller's timeout bounds this loop.
     loop {
         socket.recv_buf(&mut answer).await?;
         if answers(&answer, question) {
@@ -79,7 +83,8 @@ async fn ask_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// Whether these bytes are an answer with the question's id that repeats its question (or has none, as some failures).
+/// Returns whether `response` has the ID of `query` and repeats its question section. A response without a question
+/// section also matches, because some error responses omit it.
 fn answers(answer: &[u8], question: &[u8]) -> bool {
     let (Some(a), Some(q)) = (answer.get(..12), question.get(..12)) else { return false };
     if a[..ID_LEN] != q[..ID_LEN] || a[2] & 0x80 == 0 {
@@ -92,7 +97,7 @@ fn answers(answer: &[u8], question: &[u8]) -> bool {
             .is_some_and(|(a, q)| a.len() == q.len() && a.iter().zip(q).all(same))
 }
 
-/// The first question's bytes: labels, type and class.
+/// Returns the bytes of the first question in a DNS message: name, type and class.
 fn question_of(message: &[u8]) -> Option<&[u8]> {
     let mut at = 12;
     loop {
@@ -108,7 +113,7 @@ fn question_of(message: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    /// Answers one question with this code, and what is behind it.
+    /// Starts a DNS server that responds to one query with `code`, followed by `padding` zero bytes.
     fn server(code: Code, more: usize) -> SocketAddr {
         let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = socket.local_addr().unwrap();

@@ -1,17 +1,17 @@
-//! Questions and answers as bytes: RFC 1035, section 4; EDNS by RFC 6891. Pure.
+//! Encodes and decodes DNS messages (RFC 1035, section 4; EDNS: RFC 6891). Pure.
 //!
-//! A node answers tens of thousands of questions a second, nearly all of one shape. What is read of a question, and what is
-//! written, is little enough to be done in place; the tests have another implementation judge both.
+//! A node answers tens of thousands of queries per second, nearly all of the same form. The subset needed for that is
+//! small enough to parse and write directly. The tests check both directions against an independent implementation.
 
 use std::net::IpAddr;
 
 use crate::resolve::{Place, TTL};
 
-/// Bytes of a message's header.
+/// Length of the DNS header in bytes.
 const HEADER: usize = 12;
-/// What a datagram may hold when the asker names no size.
+/// Maximum size in bytes of a UDP response if the client does not advertise a size.
 const PLAIN: u16 = 512;
-/// The most that is sent in a datagram whatever the asker says, so that none is cut into fragments.
+/// Maximum size in bytes of a UDP response, whatever size the client advertises. This avoids IP fragmentation.
 pub(super) const LARGEST: u16 = 1232;
 
 pub(super) const A: u16 = 1;
@@ -21,12 +21,12 @@ pub(super) const AAAA: u16 = 28;
 pub(super) const SRV: u16 = 33;
 const OPT: u16 = 41;
 pub(super) const ANY: u16 = 255;
-/// The one class that there is.
+/// The Internet class, which is the only supported DNS class.
 const INTERNET: u16 = 1;
-/// An owner that is the question's name.
+/// A compression pointer to the name in the question section.
 const ASKED: [u8; 2] = [0xc0, HEADER as u8];
 
-/// What an answer says of the whole (RFC 1035, section 4.1.1; RFC 6891, section 9).
+/// A DNS response code (RFC 1035, section 4.1.1; RFC 6891, section 9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Code {
     NoError = 0,
@@ -35,11 +35,11 @@ pub(super) enum Code {
     NxDomain = 3,
     NotImp = 4,
     Refused = 5,
-    /// A version of EDNS that nobody knows yet.
+    /// The EDNS version of the query is not supported.
     BadVersion = 16,
 }
 
-/// What is answered.
+/// A resource record in the answer section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record {
     Address(IpAddr),
@@ -47,16 +47,16 @@ pub(super) enum Record {
     Service(Place),
 }
 
-/// A question that may be answered.
+/// A parsed, valid DNS query.
 #[derive(Debug)]
 pub(super) struct Question<'a> {
     header: &'a [u8],
-    /// The name as it was asked, its type and its class.
+    /// The raw question section: the name in its original case, the type and the class.
     section: &'a [u8],
-    /// The name in lower case, labels apart by dots.
+    /// The queried name in lower case, with labels separated by dots.
     pub(super) name: String,
     pub(super) kind: u16,
-    /// Bytes that the asker takes in a datagram, if it speaks EDNS.
+    /// The UDP payload size in bytes that the client advertises, if it uses EDNS.
     edns: Option<u16>,
 }
 
@@ -64,10 +64,14 @@ fn be16(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes([*bytes.get(at)?, *bytes.get(at + 1)?]))
 }
 
-/// Reads a message; what cannot be answered is refused with a code, and what is no question with nothing.
+/// Parses a DNS query.
+///
+/// # Errors
+/// Returns `Some(code)` for a query that must be rejected with that response code, and `None` for a message that is not
+/// a query and must be ignored.
 pub(super) fn read(message: &[u8]) -> Result<Question<'_>, Option<Code>> {
     let header = message.get(..HEADER).ok_or(None)?;
-    // An answer, which must not be answered again.
+    // Never respond to a response.
     if header[2] & 0x80 != 0 {
         return Err(None);
     }
@@ -82,7 +86,7 @@ pub(super) fn read(message: &[u8]) -> Result<Question<'_>, Option<Code>> {
     }
 }
 
-/// The question, its class, and the version of EDNS.
+/// Parses a message into its question, class and EDNS version.
 fn parse(message: &[u8]) -> Option<(Question<'_>, u16, u8)> {
     let (name, mut at) = name(message, HEADER)?;
     let (kind, class) = (be16(message, at)?, be16(message, at + 2)?);
@@ -96,7 +100,7 @@ fn parse(message: &[u8]) -> Option<(Question<'_>, u16, u8)> {
     for _ in 0..records {
         at = behind_name(message, at)?;
         if be16(message, at)? == OPT {
-            // Twice is an error (RFC 6891, section 6.1.1).
+            // More than one OPT record is an error (RFC 6891, section 6.1.1).
             if edns.replace(be16(message, at + 2)?).is_some() {
                 return None;
             }
@@ -108,7 +112,8 @@ fn parse(message: &[u8]) -> Option<(Question<'_>, u16, u8)> {
     Some((Question { header: message.get(..HEADER)?, section, name, kind, edns }, class, version))
 }
 
-/// A name that is not compressed, as nothing is before it, and where it ends. What is in no host's name is written as a number.
+/// Reads the queried name and returns it with the offset of its end. The name cannot be compressed, because no name
+/// precedes it. Bytes that cannot occur in a host name are escaped as `\DDD`.
 fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
     let begin = at;
     let mut text = String::new();
@@ -134,7 +139,7 @@ fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
     }
 }
 
-/// Where a name ends that may be compressed.
+/// Returns the offset just past a possibly compressed name.
 fn behind_name(message: &[u8], mut at: usize) -> Option<usize> {
     loop {
         match *message.get(at)? {
@@ -146,7 +151,7 @@ fn behind_name(message: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
-/// Appends a name; `None` if it cannot be one.
+/// Appends an encoded DNS name. Returns `None` if a label or the name has an invalid length.
 fn write_name(bytes: &mut Vec<u8>, name: &str) -> Option<()> {
     let begin = bytes.len();
     for label in name.split('.') {
@@ -158,7 +163,7 @@ fn write_name(bytes: &mut Vec<u8>, name: &str) -> Option<()> {
     (bytes.len() - begin <= 255).then_some(())
 }
 
-/// Appends what stands between a record's owner and its data, and the data.
+/// Appends the part of a resource record after the owner name: type, class, TTL, length and data.
 fn write_data(bytes: &mut Vec<u8>, kind: u16, data: impl FnOnce(&mut Vec<u8>) -> Option<()>) -> Option<()> {
     bytes.extend([kind.to_be_bytes(), INTERNET.to_be_bytes()].concat());
     bytes.extend(TTL.to_be_bytes());
@@ -186,7 +191,7 @@ fn write_record(bytes: &mut Vec<u8>, record: &Record) -> Option<()> {
     match record {
         Record::Address(address) => write_address(bytes, *address),
         Record::Name(name) => write_data(bytes, PTR, |bytes| write_name(bytes, name)),
-        // Priority and weight are those of all.
+        // All targets have priority 0 and weight 0.
         Record::Service(place) => write_data(bytes, SRV, |bytes| {
             bytes.extend([0; 4]);
             bytes.extend(place.port.to_be_bytes());
@@ -196,8 +201,11 @@ fn write_record(bytes: &mut Vec<u8>, record: &Record) -> Option<()> {
 }
 
 impl Question<'_> {
-    /// The answer to it. Without records it says for how long that may be believed (RFC 2308). One that is longer than the
-    /// asker takes, unless `whole`, is without them too: the asker sees that and comes by TCP (RFC 2181, section 9).
+    /// Encodes the response to this query.
+    ///
+    /// A response without records includes an SOA record for negative caching (RFC 2308). Unless `is_tcp` is set, a
+    /// response that exceeds the client's UDP size is sent without records and marked as truncated, so that the client
+    /// retries over TCP (RFC 2181, section 9).
     pub(super) fn answer(&self, code: Code, records: &[Record], whole: bool) -> Vec<u8> {
         let limit = if whole { u16::MAX } else { self.edns.unwrap_or_default().clamp(PLAIN, LARGEST) };
         let answer = self.write(code, records, false);
@@ -243,7 +251,7 @@ impl Question<'_> {
         Some(bytes)
     }
 
-    /// The record that says how long there will be nothing, of the name above the one that was asked for.
+    /// Appends the SOA record that sets the negative caching TTL. Its owner is the parent of the queried name.
     fn write_bound(&self, bytes: &mut Vec<u8>) -> Option<()> {
         let first = usize::from(*self.section.first()?);
         let above = HEADER + 1 + first;
@@ -253,7 +261,7 @@ impl Question<'_> {
             bytes.extend((0xc000 | u16::try_from(above).ok()?).to_be_bytes());
         }
         write_data(bytes, SOA, |bytes| {
-            // Nobody's names; then serial, refresh, retry, expire and, last, the seconds that count.
+            // Empty MNAME and RNAME, then serial, refresh, retry, expire and the negative caching TTL.
             bytes.extend([0; 2]);
             [1, TTL, TTL, TTL, TTL].iter().for_each(|number| bytes.extend(number.to_be_bytes()));
             Some(())
@@ -265,11 +273,11 @@ fn write_edns(bytes: &mut Vec<u8>, code: Code) {
     bytes.push(0);
     bytes.extend(OPT.to_be_bytes());
     bytes.extend(LARGEST.to_be_bytes());
-    // What of the code has no room in the header.
+    // The upper bits of the response code, which do not fit in the header.
     bytes.extend([(code as u16 >> 4) as u8, 0, 0, 0, 0, 0]);
 }
 
-/// The header of an answer: the asker's id, kind and wish for recursion, which there is.
+/// Builds a response header. Copies the ID, opcode and RD flag from the query and sets the RA flag.
 fn head(request: &[u8], code: Code) -> [u8; HEADER] {
     let mut head = [0; HEADER];
     if let Some(asked) = request.get(..4) {
@@ -280,7 +288,7 @@ fn head(request: &[u8], code: Code) -> [u8; HEADER] {
     head
 }
 
-/// An answer without content, to a message that may be malformed behind its header.
+/// Builds an error response with no question or answer section. Only the header of `request` has to be well-formed.
 pub(super) fn failure(request: &[u8], code: Code) -> Vec<u8> {
     let mut bytes = head(request, code).to_vec();
     if code as u16 > 0x0f {

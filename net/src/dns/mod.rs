@@ -1,11 +1,11 @@
-//! The name server of containers, at 127.0.0.11 port 53 in each one's network namespace.
+//! The embedded DNS server, at 127.0.0.11 port 53 in each container's network namespace.
 //!
-//! - [`Sockets::open`] binds inside a namespace, on ports that are free there, and leads port 53 to them: a container may
-//!   have a name server of its own on 0.0.0.0:53; who asks is told by the socket that was asked;
-//! - [`serve`] answers on them from the tables that [`Shared`] holds, and forwards the rest from the host's namespace;
-//! - whatever the host's servers know is asked once at a time, however often the container asks: one that is asked by its own
-//!   question, since it forwards back here, is not asked again;
-//! - messages are bounded in number, size and time: what one container asks cannot exhaust the node's server.
+//! - [`Sockets::open`] binds free ports inside a namespace and redirects port 53 to them, so a container can still run
+//!   a DNS server on 0.0.0.0:53. The socket that receives a query identifies the container.
+//! - [`serve`] answers queries from the tables in [`SharedState`] and forwards other queries from the host's namespace.
+//! - Identical concurrent queries of a container are forwarded only once. This also breaks the loop when an upstream
+//!   server forwards a query back here.
+//! - The number, size and duration of queries are limited, so that one container cannot exhaust the node's DNS server.
 
 mod answer;
 mod forward;
@@ -28,23 +28,21 @@ use crate::{Error, netlink::netns, nft};
 
 pub use crate::resolve::ADDRESS;
 
-/// Queries that the node forwards at once, beyond those reserved for each container.
+/// Maximum number of concurrently forwarded queries per node, in addition to those reserved for each container.
 const MAX_FORWARDED: usize = 1024;
-/// TCP connections that the node serves at once, beyond those reserved for each container.
+/// Maximum number of concurrent TCP connections per node, in addition to those reserved for each container.
 const MAX_CONNECTIONS: usize = 1024;
 
-/// A container's two server sockets.
+/// The UDP and TCP sockets of a container's DNS server.
 #[derive(Debug)]
 pub struct Sockets {
-    /// For datagrams.
     pub udp: UdpSocket,
-    /// For connections.
     pub tcp: TcpListener,
 }
 
 impl Sockets {
-    /// Binds both inside a network namespace; they stay there whichever process holds them. Port 53 leads to them from
-    /// then on, and no longer to any that were opened before.
+    /// Binds both sockets in a network namespace and redirects port 53 to them, replacing any earlier redirect. The
+    /// sockets stay in that namespace regardless of which process holds them.
     pub fn open(netns: &Path) -> Result<Self, Error> {
         let failed = |source| Error::Netns { step: "open the name server's sockets in", path: netns.into(), source };
         netns::within(netns, || {
@@ -65,12 +63,13 @@ impl Sockets {
     }
 }
 
-/// Whether port 53 of a container still leads to its name server: who may change the container's packet filter may have flushed it.
+/// Returns whether port 53 in a container is still redirected to the embedded DNS server. A container that is allowed
+/// to change its nftables rules may have flushed the redirect.
 pub(crate) fn is_led(netns: &Path) -> Result<bool, Error> {
     netns::within(netns, || nft::is_there(&Ruleset::name_server(0, 0)))
 }
 
-/// What all servers of a node share.
+/// State shared by the DNS servers of all containers on a node.
 #[derive(Debug)]
 pub struct Shared {
     tables: RwLock<Arc<Tables>>,
@@ -91,17 +90,17 @@ impl Default for Shared {
 }
 
 impl Shared {
-    /// Puts new tables in the place of the old, whole.
+    /// Replaces the DNS tables atomically.
     pub fn set_tables(&self, tables: Arc<Tables>) {
         *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
     }
 
-    /// Adds to the tables; they are copied only if a question is being answered just now.
+    /// Adds entries to the DNS tables. The tables are copied only if a query is using them at that moment.
     pub(crate) fn add_names(&self, names: Tables) {
         Arc::make_mut(&mut self.tables.write().unwrap_or_else(PoisonError::into_inner)).extend(names);
     }
 
-    /// Says where names that no table knows are asked for.
+    /// Sets the upstream servers for names that are not in the tables.
     pub fn set_servers(&self, servers: Vec<SocketAddr>) {
         *self.servers.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(servers);
     }
@@ -115,8 +114,10 @@ impl Shared {
     }
 }
 
-/// The servers of a resolv.conf(5) text, three at most as there. A stub on 127.0.0.53 is kept: questions are forwarded
-/// from the host's namespace, where it answers. One on a link, as routers announce them, has its device behind a `%`.
+/// Parses the `nameserver` lines of a resolv.conf(5) file and returns at most three servers, the limit of that format.
+///
+/// A stub resolver at 127.0.0.53 is kept, because queries are forwarded from the host's namespace, where it is
+/// reachable. A link-local address, as advertised by routers, names its interface after a `%`.
 pub fn parse_resolv_conf(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
         let mut words = line.split_whitespace();

@@ -6,8 +6,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One container's share of a resource, such as forwarded queries or TCP connections.
 ///
-/// A few units are reserved for the container. The rest also count against the node's pool, so other containers can use up the pool
-/// but cannot lock this container out.
+/// A few units are reserved for the container. The rest also count against the node's pool, so other containers can use
+/// up the pool but cannot lock this container out.
 #[derive(Debug)]
 pub(super) struct Quota {
     reserved: Arc<Semaphore>,

@@ -1,4 +1,4 @@
-//! Serving one container's sockets.
+//! Serves DNS on the sockets of one container.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,22 +20,24 @@ use super::message::{Code, failure};
 use super::quota::{Permit, Quota};
 use super::{Shared, Sockets, forward};
 
-/// Questions of one container being forwarded at once: one container cannot use up the node's share.
+/// Maximum number of concurrently forwarded queries per container, so that one container cannot exhaust the node's
+/// pool.
 const MAX_FORWARDED: usize = 128;
-/// Connections of one container at once.
+/// Maximum number of concurrent TCP connections per container.
 const MAX_CONNECTIONS: usize = 64;
-/// Forwarded queries that a container can always have, however busy other containers keep the node.
+/// Number of concurrently forwarded queries reserved for each container, regardless of load from other containers.
 const RESERVED_FORWARDED: usize = 16;
-/// TCP connections that a container can always have.
+/// Number of TCP connections reserved for each container.
 const RESERVED_CONNECTIONS: usize = 4;
-/// How long a connection may say nothing.
+/// Timeout after which an idle TCP connection is closed.
 const IDLE: Duration = Duration::from_secs(10);
-/// The longest question taken: a name is 255 bytes at most, options some more.
+/// Maximum size of a query in bytes. A name takes at most 255 bytes, and EDNS options add some more.
 const MAX_QUESTION: usize = 4096;
-/// A pause after a socket's error, so that a lasting one does not use up the processor.
+/// Delay after a socket error, so that a persistent error does not cause a busy loop.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Questions that are being forwarded, without their numbers, each with the answer that all who ask it wait for.
+/// Queries that are being forwarded, keyed by transport and content without the message ID. Clients that send the same
+/// query wait for the same response.
 type Asked = HashMap<(Transport, Vec<u8>), Arc<OnceCell<Option<Vec<u8>>>>>;
 
 struct Container {
@@ -47,10 +49,10 @@ struct Container {
     rotation: AtomicUsize,
 }
 
-/// Answers a container's questions until dropped.
+/// Serves the DNS queries of a container until the future is dropped.
 ///
 /// # Errors
-/// When the sockets cannot be handed to the runtime.
+/// Fails if the sockets cannot be registered with the Tokio runtime.
 pub async fn serve(id: ContainerId, sockets: Sockets, shared: Arc<Shared>) -> io::Result<()> {
     let forwarded = Quota::new(RESERVED_FORWARDED, MAX_FORWARDED, &shared.forwarded);
     let connections = Quota::new(RESERVED_CONNECTIONS, MAX_CONNECTIONS, &shared.connections);
@@ -77,7 +79,7 @@ async fn serve_udp(container: Arc<Container>, socket: Arc<UdpSocket>) {
         let question = &buffer[..length];
         match container.decide(question, Transport::Udp) {
             Reply::Ignore => {}
-            // A full buffer loses the answer, and the asker asks again: as with every datagram.
+            // If the send buffer is full, the response is dropped and the client retries, as usual with UDP.
             Reply::Send(answer) => drop(socket.try_send_to(&answer, from)),
             Reply::Forward => {
                 let (container, socket, question) = (Arc::clone(&container), Arc::clone(&socket), question.to_vec());
@@ -111,7 +113,8 @@ async fn serve_tcp(container: Arc<Container>, listener: TcpListener) {
     }
 }
 
-/// Questions one after the other (RFC 7766), until the asker ends, falls silent or sends none.
+/// Serves queries sequentially on a TCP connection (RFC 7766), until the client closes it, times out or sends a message
+/// that is not a query.
 async fn serve_connection(container: Arc<Container>, mut stream: TcpStream, _permit: Permit) {
     loop {
         let Ok(Ok(question)) = timeout(IDLE, read_question(&mut stream)).await else { return };
@@ -148,8 +151,10 @@ impl Container {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The upstream's answer, or "server failure" when there is none or too much is being asked. Who asks what is being asked
-    /// already waits for that answer: a server that asks its own question here, in a circle, does not set it going again.
+    /// Forwards a query and returns the upstream response, or SERVFAIL if there is none or the quota is exhausted.
+    ///
+    /// A query identical to one in flight waits for the same response. An upstream server that forwards the query back
+    /// here therefore cannot cause an endless loop.
     async fn forward(&self, question: &[u8], transport: Transport) -> Vec<u8> {
         let (id, rest) = question.split_at(ID_LEN.min(question.len()));
         let key = (transport, rest.to_vec());

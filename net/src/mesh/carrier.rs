@@ -1,6 +1,8 @@
-//! The two threads of a queue of the device and its socket. While there is little to send, the first does everything: an answer leaves by
-//! the thread that brought the question, and nobody has to be woken for it. The second sends while there is much, or the network is slow
-//! to take it, so that receiving goes on beside.
+//! The two threads that serve one TUN queue and its UDP socket.
+//!
+//! Under light load the main thread both receives and sends, so a response leaves on the thread that delivered the
+//! request and no wake-up is needed. Under heavy load, or when the socket is slow to accept data, a sender thread takes
+//! over sending so that receiving continues in parallel.
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -15,25 +17,25 @@ use super::tunnel::Shared;
 use super::udp::{Incoming, Socket};
 use super::workers::{Gathered, Outbound, seal};
 
-/// So many packets, or so many bytes, at once are much.
+/// Number of packets, or of bytes, in one batch at which the load counts as heavy.
 const MANY: usize = 4;
 const MUCH: usize = 32 << 10;
-/// How long the second thread sends once it was asked to.
+/// How long the sender thread stays active after the main thread wakes it.
 const RELIEF: Duration = Duration::from_millis(250);
-/// How long it lets many small packets gather, as network cards do before they interrupt: waking it costs their sender more than sending
-/// does.
+/// How long the sender thread lets small packets accumulate, like interrupt moderation in a NIC. Waking the thread
+/// costs the producing process more than sending the packets does.
 const MODERATION: Duration = Duration::from_micros(60);
 
-/// A queue with its socket.
+/// A TUN queue and its UDP socket, shared by the main thread and the sender thread.
 struct Carrier<'a> {
     shared: &'a Shared,
     queue: &'a Queue,
     socket: &'a Socket,
-    /// Held from reading packets until they are sent, which keeps their order.
+    /// Locked from reading packets until they are sent, which preserves their order.
     outbound: Mutex<Outbound>,
 }
 
-/// Carries what passes the queue and the socket of this number, until the end.
+/// Forwards packets in both directions between the TUN queue and the socket with this index, until the mesh stops.
 pub(super) fn carry_both_ways(shared: &Shared, number: usize) {
     let (Some(queue), Some(socket)) = (shared.queues.get(number), shared.sockets.get(number)) else { return };
     let carrier = &Carrier { shared, queue, socket, outbound: Mutex::default() };
@@ -47,7 +49,8 @@ pub(super) fn carry_both_ways(shared: &Shared, number: usize) {
 }
 
 impl Carrier<'_> {
-    /// The first thread, which waits for nothing but work. `call` tells the second until when it is to send, and ends it by going.
+    /// Runs the main thread, which blocks only while waiting for work. `wake_sender` passes the sender thread a
+    /// deadline until which to send. Dropping the channel stops that thread.
     fn run(&self, mut inbox: Inbox<'_>, call: Sender<Instant>) -> io::Result<()> {
         let (mut incoming, mut relieved_until) = (Incoming::default(), Instant::now());
         loop {
@@ -65,13 +68,13 @@ impl Carrier<'_> {
             }
             if relief.is_none() && !self.send_a_little()? {
                 relieved_until = Instant::now() + RELIEF;
-                // The second thread is gone only where the mesh has given up.
+                // The sender thread exits early only if the mesh has failed.
                 let _ = call.send(relieved_until);
             }
         }
     }
 
-    /// From the socket to the devices.
+    /// Receives a batch of datagrams, decrypts them and writes the packets to the interfaces.
     fn receive(&self, incoming: &mut Incoming, inbox: &mut Inbox<'_>) -> io::Result<()> {
         incoming.receive(self.socket)?;
         let remotes = self.shared.remotes();
@@ -82,7 +85,8 @@ impl Carrier<'_> {
         Ok(())
     }
 
-    /// From the queue to the peers, without waiting; whether that was little, and all of it went.
+    /// Sends queued packets to the peers without blocking. Returns `true` if the load was light and all packets were
+    /// sent.
     fn send_a_little(&self) -> io::Result<bool> {
         let Ok(mut outbound) = self.outbound.try_lock() else { return Ok(false) };
         let Gathered { packets, bytes } = self.gather(&mut outbound)?;
@@ -93,7 +97,7 @@ impl Carrier<'_> {
         outbound.gather(self.queue, |buffer, length, outgoing| seal(self.shared, buffer, length, outgoing))
     }
 
-    /// The second thread.
+    /// Runs the sender thread, which sends queued packets until each deadline that it receives.
     fn relieve(&self, calls: &Receiver<Instant>) -> io::Result<()> {
         for until in calls {
             loop {
@@ -115,7 +119,8 @@ impl Carrier<'_> {
     }
 }
 
-/// Waits until one of them is ready, of which the first says that the mesh has ended; whether it has not.
+/// Waits until a descriptor is ready or the timeout expires. `fds[0]` must be the stop event. Returns `false` if the
+/// mesh has stopped.
 fn goes_on(fds: &mut [PollFd<'_>], patience: Option<Duration>) -> bool {
     let _ = poll(fds, patience.and_then(|patience| Timespec::try_from(patience).ok()).as_ref());
     fds[0].revents().is_empty()

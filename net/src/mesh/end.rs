@@ -1,4 +1,4 @@
-//! A node's end of the mesh, whoever encrypts.
+//! A common interface to kernel and userspace WireGuard.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
@@ -9,21 +9,21 @@ use super::{Elsewhere, Held, KernelTunnel, Tunnel};
 use crate::Error;
 use crate::peers::{Mesh, PeerState};
 
-/// A node's end of the mesh.
+/// A node's WireGuard endpoint, implemented in the kernel or in userspace.
 #[derive(Debug)]
 pub enum End {
-    /// The kernel does.
+    /// The kernel encrypts the traffic.
     Kernel(Box<KernelTunnel>),
-    /// This process does.
+    /// This process encrypts the traffic.
     Own(Tunnel),
 }
 
 impl End {
-    /// Has a mesh carried by whom its device is for, with this private key, or that of the device, or a new one. Some nodes may be
-    /// elsewhere than they say.
+    /// Starts the backend that matches the type of the mesh interface. The private key is `secret` if given, otherwise
+    /// the interface's existing key or a new one. `roamed` holds the last observed endpoints of peers behind NAT.
     ///
     /// # Errors
-    /// What cannot be had of the device and the port.
+    /// Fails if the interface cannot be configured or the UDP port cannot be bound.
     pub fn open(mesh: &Mesh, secret: Option<[u8; 32]>, elsewhere: &Elsewhere) -> Result<Self, Error> {
         match KernelTunnel::open(mesh, secret)? {
             Some(tunnel) => Ok(Self::Kernel(Box::new(tunnel))),
@@ -31,10 +31,10 @@ impl End {
         }
     }
 
-    /// Goes on with what a predecessor held, which has let go of it.
+    /// Resumes the mesh with the key and descriptors that the previous netd has released.
     ///
     /// # Errors
-    /// If that is not what it should be.
+    /// Fails if the descriptors do not match `handover`, or the interface cannot be configured.
     pub fn adopt(mesh: &Mesh, held: &Held, descriptors: Vec<OwnedFd>, elsewhere: &Elsewhere) -> Result<Self, Error> {
         match KernelTunnel::open(mesh, Some(held.secret))? {
             Some(tunnel) => Ok(Self::Kernel(Box::new(tunnel))),
@@ -42,10 +42,10 @@ impl End {
         }
     }
 
-    /// Speaks to these peers from now on; what others had changed of it, in words.
+    /// Replaces the set of peers. Returns a message for each external change that was found and repaired.
     ///
     /// # Errors
-    /// What the kernel refuses.
+    /// Fails if the kernel rejects the configuration.
     pub fn set_peers(&self, mesh: &Mesh) -> Result<Vec<String>, Error> {
         match self {
             Self::Kernel(tunnel) => tunnel.set_peers(mesh),
@@ -56,7 +56,7 @@ impl End {
         }
     }
 
-    /// Whether this is what carries that mesh, and still can.
+    /// Returns whether this backend was started with the interfaces and port of `mesh` and is still working.
     pub fn carries(&self, mesh: &Mesh) -> bool {
         match self {
             Self::Kernel(tunnel) => tunnel.carries(mesh),
@@ -64,7 +64,7 @@ impl End {
         }
     }
 
-    /// Has every peer show that it is there, and returns how long that may take.
+    /// Sends a liveness probe to every peer, and returns how long the responses may take.
     pub fn greet(&self) -> Duration {
         match self {
             Self::Kernel(tunnel) => {
@@ -73,13 +73,14 @@ impl End {
             }
             Self::Own(tunnel) => {
                 tunnel.greet();
-                // The protocol asks again after 5 s.
+                // WireGuard retries a handshake after 5 s.
                 Duration::from_secs(6)
             }
         }
     }
 
-    /// Sends packets of these lengths to every peer to which none as long has come, as far as is known; `anew`: nothing is.
+    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
+    /// `reset` first discards earlier results.
     pub fn ask(&self, lengths: &[u16], anew: bool) {
         match self {
             Self::Kernel(tunnel) => tunnel.ask(lengths, anew),
@@ -87,7 +88,8 @@ impl End {
         }
     }
 
-    /// Of each peer, the length of the longest packet that has come whole to it since it was asked anew; 0: of none.
+    /// Returns, for each peer, the size in bytes of the largest MTU probe acknowledged since the last reset, or 0 if
+    /// there is none.
     pub fn came(&self) -> Vec<u16> {
         match self {
             Self::Kernel(tunnel) => tunnel.came(),
@@ -95,7 +97,8 @@ impl End {
         }
     }
 
-    /// The peers that are elsewhere than they say, as far as the kernel does not keep them itself.
+    /// Returns the observed endpoints that differ from the advertised ones. The result is empty for kernel WireGuard,
+    /// where the kernel stores them.
     pub fn elsewhere(&self) -> Elsewhere {
         match self {
             Self::Kernel(_) => Elsewhere::new(),
@@ -103,7 +106,7 @@ impl End {
         }
     }
 
-    /// The peers as they are now.
+    /// Returns the current state of each peer.
     pub fn peers(&self) -> Vec<PeerState> {
         match self {
             Self::Kernel(tunnel) => tunnel.peers(),
@@ -111,7 +114,7 @@ impl End {
         }
     }
 
-    /// Who this node is in the mesh.
+    /// Returns this node's WireGuard public key.
     pub fn key(&self) -> MeshKey {
         match self {
             Self::Kernel(tunnel) => tunnel.key(),
@@ -119,7 +122,8 @@ impl End {
         }
     }
 
-    /// What a successor needs, with its descriptors, in the order in which they are adopted; of the kernel's it finds all in the kernel.
+    /// Returns the state to hand over to the next netd, and the descriptors in the order that [`Self::adopt`] expects.
+    /// Kernel WireGuard has no descriptors, because its state stays in the kernel.
     pub fn held(&self) -> (Held, Vec<BorrowedFd<'_>>) {
         match self {
             Self::Kernel(tunnel) => (Held { secret: tunnel.secret(), queues: 0, sockets: 0, ingress: 0 }, Vec::new()),
@@ -127,7 +131,7 @@ impl End {
         }
     }
 
-    /// The private key.
+    /// Returns this node's WireGuard private key.
     pub fn secret(&self) -> [u8; 32] {
         match self {
             Self::Kernel(tunnel) => tunnel.secret(),

@@ -1,7 +1,7 @@
 //! Per-source limit on WireGuard handshake initiations, each of which costs a Diffie-Hellman operation.
 //!
-//! Under load, boringtun makes a sender prove its address with a cookie, but then accepts any number of initiations from that address.
-//! The WireGuard paper (section 5.3) adds a rate limit per address, as this module does.
+//! Under load, boringtun makes a sender prove its address with a cookie, but then accepts any number of initiations
+//! from that address. The WireGuard paper (section 5.3) adds a rate limit per address, as this module does.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 use model::IpSubnet;
 
-/// Initiations per second from which the node is under load. Below that rate sources are not verified, so a limit per source would let
-/// forged packets lock a peer out.
+/// Number of handshake initiations per second above which the node counts as under load. Below that rate source
+/// addresses are not verified, so a per-source limit would let forged packets lock a peer out.
 pub(super) const UNDER_LOAD: u64 = 2_000;
-/// Initiations per second of one IPv4 address or IPv6 /64 under load.
+/// Maximum number of handshake initiations per second from one IPv4 address or IPv6 /64 under load.
 const PER_SOURCE: u32 = 20;
-/// Sources that are served per second under load.
+/// Maximum number of distinct sources served per second under load.
 const MAX_SOURCES: usize = 1024;
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// The initiations of the current second.
+/// Rate limiter that counts the handshake initiations of the current second.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
     since: Option<Instant>,

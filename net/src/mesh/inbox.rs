@@ -1,4 +1,4 @@
-//! What has come from other nodes in one batch: opened, checked, and sorted by the device that it is for.
+//! Decrypts and validates a batch of datagrams from other nodes, and sorts the packets by destination interface.
 
 use std::io::IoSlice;
 use std::net::SocketAddr;
@@ -18,13 +18,13 @@ use super::udp::{LARGEST, MESSAGES, Socket};
 use super::workers::HANDSHAKE;
 use crate::peers::Zone;
 
-/// Kinds of messages by their first byte.
+/// WireGuard message type (the first byte) of a cookie reply.
 const COOKIE: u8 = 3;
-/// Kind of a message that answers the beginning of a session.
+/// WireGuard message type of a handshake response.
 const RESPONSE: u8 = 2;
 const DATA: u8 = 4;
 
-/// What has come in one batch.
+/// The decrypted packets of one receive batch.
 pub(super) struct Inbox<'a> {
     plain: Vec<u8>,
     used: usize,
@@ -33,7 +33,8 @@ pub(super) struct Inbox<'a> {
     clients: Option<Clients<'a>>,
 }
 
-/// The way of clients, and from which node those are that it holds.
+/// Writes packets of published-port clients to the ingress interface, and tracks which node the pending packets came
+/// from.
 pub(super) struct Clients<'a> {
     outlet: Outlet<'a>,
     from: Zone,
@@ -44,7 +45,8 @@ impl<'a> Clients<'a> {
         Self { outlet: Outlet::new(queue), from: Zone::NONE }
     }
 
-    /// Takes one's packet, which lies there in `plain`. Those of two nodes may look the same: they are never joined.
+    /// Queues the packet at `range` in `plaintext`. Packets from different nodes can have identical headers, so they
+    /// are never coalesced.
     pub(super) fn push(&mut self, plain: &[u8], range: Range<usize>, from: Zone) {
         if self.from != from {
             self.deliver(plain);
@@ -53,13 +55,13 @@ impl<'a> Clients<'a> {
         self.outlet.coalescer.push(plain, range);
     }
 
-    /// Hands over to the device what has come.
+    /// Writes the pending packets to the ingress interface.
     pub(super) fn deliver(&mut self, plain: &[u8]) {
         self.outlet.deliver(plain, Some(self.from));
     }
 }
 
-/// A device with what it is to be handed.
+/// A TUN or TAP queue with the packets waiting to be written to it.
 struct Outlet<'a> {
     queue: &'a Queue,
     coalescer: Coalescer,
@@ -70,7 +72,7 @@ impl<'a> Outlet<'a> {
         Self { queue, coalescer: Coalescer::new(queue.joins_datagrams) }
     }
 
-    /// Hands over what has come; what the device does not take is lost.
+    /// Writes the pending packets. Packets that the interface rejects are dropped.
     fn deliver(&mut self, plain: &[u8], from: Option<Zone>) {
         let queue = self.queue;
         self.coalescer.finish(plain, |head, parts| {
@@ -88,7 +90,7 @@ impl<'a> Outlet<'a> {
 }
 
 impl<'q> Inbox<'q> {
-    /// An empty one, for the device and for the one by which clients cross.
+    /// Creates an empty batch for a queue of the mesh interface and, optionally, a queue of the ingress interface.
     pub(super) fn new(packets: &'q Queue, clients: Option<&'q Queue>) -> Self {
         Self {
             plain: vec![0; MESSAGES * LARGEST],
@@ -99,7 +101,8 @@ impl<'q> Inbox<'q> {
         }
     }
 
-    /// Takes datagrams that have come together. Those of one session are opened under one lock.
+    /// Decrypts datagrams that were received together. Consecutive datagrams of one session are decrypted under a
+    /// single lock.
     pub(super) fn take<'a>(
         &mut self,
         shared: &Shared,
@@ -130,7 +133,7 @@ impl<'q> Inbox<'q> {
         }
     }
 
-    /// Whose a datagram is, as far as it says.
+    /// Returns the index of the peer that a datagram claims to come from. The datagram is not yet authenticated.
     fn sender(
         &mut self,
         shared: &Shared,
@@ -156,7 +159,7 @@ impl<'q> Inbox<'q> {
         }
     }
 
-    /// Opens a datagram; whether it was its sender's for certain.
+    /// Decrypts and handles a datagram. Returns whether it was authenticated as coming from the peer.
     fn open(
         &mut self,
         tunn: &mut Tunn,
@@ -174,7 +177,7 @@ impl<'q> Inbox<'q> {
                 let (source, length) = (addresses(packet).map(|(source, _)| source), packet.len());
                 let crossing = remotes.own.zip(remotes.crossing(sender));
                 let said = crossing.and_then(|(own, (zone, of))| Some((between(packet, of, own)?, zone)));
-                // Who sends what is not its own is believed in nothing.
+                // Accept only packets whose source address belongs to the sending peer.
                 let is_own = || source.and_then(|source| remotes.owners.of(source)) == Some(sender);
                 if let Some((range, zone)) = said {
                     let datagram = packet.get(range.clone()).unwrap_or_default();
@@ -197,7 +200,7 @@ impl<'q> Inbox<'q> {
             TunnResult::WriteToNetwork(answer) => {
                 let is_cookie = answer.first() == Some(&COOKIE);
                 socket.send(answer, from);
-                // What has waited for the session.
+                // Send the packets that were queued while waiting for the handshake.
                 while let TunnResult::WriteToNetwork(waited) = tunn.decapsulate(None, &[], &mut self.answer) {
                     socket.send(waited, from);
                 }
@@ -208,7 +211,7 @@ impl<'q> Inbox<'q> {
         }
     }
 
-    /// Heeds what another node has said, and answers it.
+    /// Handles a probe from another node, and responds if required.
     fn hear(
         &mut self,
         tunn: &mut Tunn,
@@ -227,12 +230,12 @@ impl<'q> Inbox<'q> {
             }
             Some(Sign::Came(length)) => remote.note_length(length),
             Some(Sign::Strayed) => remote.note_search(),
-            // WireGuard answers by itself.
+            // WireGuard responds automatically with a keepalive.
             Some(Sign::Here) | None => {}
         }
     }
 
-    /// Hands over to the devices what has come.
+    /// Writes the decrypted packets to their interfaces and empties the batch.
     pub(super) fn deliver(&mut self) {
         self.packets.deliver(&self.plain, None);
         if let Some(clients) = &mut self.clients {
@@ -242,7 +245,7 @@ impl<'q> Inbox<'q> {
     }
 }
 
-/// Kind and number of both are those of one session's data.
+/// Returns whether both datagrams are WireGuard data messages with the same receiver index.
 fn is_same_session(one: &[u8], other: &[u8]) -> bool {
     one.first() == Some(&DATA) && matches!((one.get(..8), other.get(..8)), (Some(one), Some(other)) if one == other)
 }

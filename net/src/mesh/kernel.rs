@@ -1,6 +1,7 @@
-//! A node's end of the mesh where the kernel has WireGuard: it encrypts, and goes on when this process ends. What is left to do here are
-//! the clients of published ports, whose packets cross within others ([`packet::vxlan`](super::packet::vxlan)) as they do in user
-//! space, so that nodes of both kinds speak to each other.
+//! The mesh backend for kernel WireGuard. The kernel encrypts the traffic and keeps doing so after this process exits.
+//!
+//! This process only forwards the traffic of published-port clients. It uses the same encapsulation
+//! ([`packet::vxlan`](super::packet::vxlan)) as the userspace backend, so the two backends interoperate.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -29,23 +30,25 @@ use crate::Error;
 use crate::netlink::wireguard::{Device, add_inner_address};
 use crate::peers::{Ingress, Mesh, PeerState, Step, Zone, changes, inner_address};
 
-/// How often peers hear from this node, so that packet filters which let only answers in let theirs in.
+/// Interval between keepalives to each peer. They make stateful firewalls that admit only replies accept the peer's
+/// packets.
 const GREETING: Duration = Duration::from_secs(15);
 
-/// Where the other nodes' clients come from and go to.
+/// Maps each peer's conntrack zone to its VXLAN address inside the tunnel, and back.
 #[derive(Default)]
 struct Ways {
     to: HashMap<Zone, SocketAddr>,
-    /// By address and port: any user of a node can send from its inner address, but only netd from its port (moby CVE-2026-92542).
+    /// Keyed by address and port, because any user on a node can send from its inner address, but only netd can send
+    /// from the VXLAN port (moby CVE-2026-92542).
     from: HashMap<(IpAddr, u16), Zone>,
 }
 
-/// What all threads share.
+/// State shared by the ingress forwarding threads.
 struct Shared {
     queue: Queue,
     socket: Socket,
     ways: RwLock<Arc<Ways>>,
-    /// Bytes of the longest packet that has come whole to each node, as these say.
+    /// Size in bytes of the largest MTU probe that each peer has acknowledged.
     came: Mutex<HashMap<Zone, u16>>,
     stop: OwnedFd,
     broken: AtomicBool,
@@ -64,7 +67,7 @@ impl Shared {
         self.came.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Heeds what another node says, and answers it.
+    /// Handles a probe from another node, and responds if required.
     fn hear(&self, zone: Zone, from: SocketAddr, sign: Sign) {
         match sign {
             Sign::Ask(length) => self.socket.send(&Sign::Came(length).datagram(), from),
@@ -73,28 +76,28 @@ impl Shared {
                 let longest = came.entry(zone).or_default();
                 *longest = length.max(*longest);
             }
-            // WireGuard answers by itself, and this node greets everybody.
+            // WireGuard responds automatically, and this node already sends keepalives to all peers.
             Sign::Here | Sign::Strayed => {}
         }
     }
 }
 
-/// What a thread does until the end.
+/// The body of a forwarding thread, which runs until the mesh stops.
 type Work = fn(&Shared) -> io::Result<()>;
 
-/// The part that this process has in it.
+/// The threads that forward published-port traffic between the ingress interface and other nodes.
 struct Crossing {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// A node's end of the mesh in the kernel.
+/// A node's WireGuard endpoint, implemented by the kernel.
 pub struct KernelTunnel {
     device: Device,
     secret: [u8; 32],
-    /// What the kernel was told last, and whether it has done all of it.
+    /// The configuration last sent to the kernel, and whether it was applied completely.
     told: Mutex<(Mesh, bool)>,
-    /// How much had come from each peer when it was greeted last.
+    /// The number of bytes received from each peer at the time of the last ping.
     greeted: Mutex<HashMap<MeshKey, u64>>,
     crossing: Option<Crossing>,
 }
@@ -151,11 +154,11 @@ impl Drop for Crossing {
 }
 
 impl KernelTunnel {
-    /// Has the kernel carry this mesh, if its device is one of the kernel's WireGuard: with this private key, or that of the device, or a
-    /// new one.
+    /// Configures kernel WireGuard for `mesh`. Returns `None` if the mesh interface is not a kernel WireGuard
+    /// interface. The private key is `secret` if given, otherwise the interface's existing key or a new one.
     ///
     /// # Errors
-    /// What the kernel refuses.
+    /// Fails if the kernel rejects the configuration.
     pub fn open(mesh: &Mesh, secret: Option<[u8; 32]>) -> Result<Option<Self>, Error> {
         let Some(device) = Device::find(&mesh.device)? else { return Ok(None) };
         let secret = clamp(secret.or(device.held()?.secret).map_or_else(draw, Ok)?);
@@ -171,11 +174,11 @@ impl KernelTunnel {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Speaks to these peers from now on. Who stays where it was is followed to where it was last heard of. What others had changed since
-    /// the last time is put right, and told in words.
+    /// Replaces the set of peers. A peer whose advertised endpoint is unchanged keeps its last observed endpoint.
+    /// Repairs external changes made since the last call, and returns a message for each.
     ///
     /// # Errors
-    /// What the kernel refuses.
+    /// Fails if the kernel rejects the configuration.
     pub fn set_peers(&self, mesh: &Mesh) -> Result<Vec<String>, Error> {
         let mut told = self.told();
         let held = self.device.held()?;
@@ -196,11 +199,11 @@ impl KernelTunnel {
         }
         if let Some(crossing) = &self.crossing {
             if let Some(ingress) = &mesh.ingress {
-                // It goes when somebody sets the device down.
+                // The address is lost whenever the interface is set down.
                 add_inner_address(&mesh.device, inner_address(ingress.node).into())?;
             }
             crossing.lead(mesh);
-            // Packet filters of new ones must hear of this node before clients come.
+            // The firewalls of new peers must see traffic from this node before client packets arrive.
             if !is_known || !changes.steps.is_empty() {
                 crossing.shared.greet();
             }
@@ -215,7 +218,7 @@ impl KernelTunnel {
         Ok(changes.drift)
     }
 
-    /// Whether this is what carries that mesh, and still can.
+    /// Returns whether this tunnel was started with the interfaces and port of `mesh` and is still working.
     pub fn carries(&self, mesh: &Mesh) -> bool {
         let is_same = {
             let (told, _) = &*self.told();
@@ -227,7 +230,8 @@ impl KernelTunnel {
         is_same && crosses && self.device.is_there()
     }
 
-    /// Has every peer show that it is there: one that hears something and has nothing to say sends a sign of life within 10 s.
+    /// Sends a liveness probe to every peer. A WireGuard peer that receives data and has nothing to send responds with
+    /// a keepalive within 10 s.
     pub fn greet(&self) {
         let peers = self.device.held().map(|held| held.peers).unwrap_or_default();
         *self.greeted.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -235,7 +239,8 @@ impl KernelTunnel {
         self.crossing.iter().for_each(|crossing| crossing.shared.greet());
     }
 
-    /// Sends packets of these lengths to every peer to which none as long has come, as far as is known; `anew`: nothing is.
+    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
+    /// `reset` first discards earlier results.
     pub fn ask(&self, lengths: &[u16], anew: bool) {
         let Some(Crossing { shared, .. }) = &self.crossing else { return };
         if anew {
@@ -243,7 +248,7 @@ impl KernelTunnel {
         }
         let (told, _) = &*self.told();
         let longest = lengths.iter().copied().max().map_or(0, u32::from);
-        // Longer ones than the device takes would go in pieces, and those come through.
+        // Raise the MTU temporarily. Otherwise larger probes would be fragmented and would always get through.
         let widens = longest > told.mtu && self.device.set_mtu(longest).is_ok();
         let fit = |length: &&u16| widens || u32::from(**length) <= told.mtu;
         for (zone, to) in &shared.ways().to {
@@ -256,14 +261,15 @@ impl KernelTunnel {
         }
     }
 
-    /// Of each peer, the length of the longest packet that has come whole to it since it was asked anew; 0: of none.
+    /// Returns, for each peer, the size in bytes of the largest MTU probe acknowledged since the last reset, or 0 if
+    /// there is none.
     pub fn came(&self) -> Vec<u16> {
         let Some(Crossing { shared, .. }) = &self.crossing else { return Vec::new() };
         let came = shared.came();
         shared.ways().to.keys().map(|zone| came.get(zone).copied().unwrap_or_default()).collect()
     }
 
-    /// The peers as they are now.
+    /// Returns the current state of each peer.
     pub fn peers(&self) -> Vec<PeerState> {
         let greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -282,18 +288,18 @@ impl KernelTunnel {
         told.peers.iter().map(state).collect()
     }
 
-    /// Who this node is in the mesh.
+    /// Returns this node's WireGuard public key.
     pub fn key(&self) -> MeshKey {
         MeshKey::new(*PublicKey::from(&StaticSecret::from(self.secret)).as_bytes())
     }
 
-    /// The private key.
+    /// Returns this node's WireGuard private key.
     pub const fn secret(&self) -> [u8; 32] {
         self.secret
     }
 }
 
-/// Has a device speak under this key, at this port.
+/// Sets the private key and UDP listen port of a WireGuard interface.
 fn listen(device: &Device, secret: &[u8; 32], port: u16) -> Result<(), Error> {
     device.open(secret, port).map_err(|error| match error {
         Error::Refused { source, .. } if source.raw_os_error() == Some(libc::EADDRINUSE) => {
@@ -303,13 +309,13 @@ fn listen(device: &Device, secret: &[u8; 32], port: u16) -> Result<(), Error> {
     })
 }
 
-/// From the device by which clients cross to the other nodes.
+/// Forwards packets from the ingress interface to other nodes.
 fn carry_across(shared: &Shared) -> io::Result<()> {
     let mut around = Vec::new();
     carry(&shared.stop, &shared.queue, &shared.socket, |buffer, length, outgoing| {
         let to = strip(buffer, length).and_then(|zone| shared.ways().to.get(&zone).copied());
         let (Some(to), Some(buffer)) = (to, buffer.get_mut(LINK..)) else { return };
-        // What is not as it says is dropped.
+        // Malformed packets are dropped.
         let _ = split(buffer, length - LINK, 0, |packet| {
             around.clear();
             enclose(packet, &mut around);
@@ -321,7 +327,7 @@ fn carry_across(shared: &Shared) -> io::Result<()> {
     })
 }
 
-/// From the other nodes to that device.
+/// Forwards packets from other nodes to the ingress interface.
 fn carry_in(shared: &Shared) -> io::Result<()> {
     let (mut incoming, mut clients, mut plain) = (Incoming::default(), Clients::new(&shared.queue), Vec::new());
     while wait(&shared.stop, &shared.socket) {

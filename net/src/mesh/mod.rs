@@ -1,16 +1,18 @@
-//! The encrypted network between nodes: WireGuard, by the kernel where it has it ([`KernelTunnel`]), else in user space by
-//! boringtun's core over a TUN device ([`Tunnel`]). Nodes of both kinds speak to each other. Which it is, the device says.
+//! The encrypted WireGuard mesh between nodes.
 //!
-//! - [`packet`] (pure): cutting and joining what the kernel hands over and takes in one piece;
-//! - [`tun`], [`udp`]: the device and the socket, many packets in one call;
-//! - [`inbox`]: what has come, opened and sorted;
-//! - [`carrier`]: the threads between the device and the socket;
-//! - [`Tunnel`]: peers and sessions;
-//! - [`End`]: a node's end of it, of either kind.
+//! A node uses kernel WireGuard if available ([`KernelTunnel`]), and otherwise boringtun in userspace over a TUN device
+//! ([`UserspaceTunnel`]). The two interoperate. The type of the mesh interface determines which one is used.
 //!
-//! Sources are checked where packets come in: a peer's packet must be from an address that it owns, or it is dropped. What may
-//! then go where is for the packet filter to say. Clients of published ports have addresses that no node owns: their packets cross
-//! within others ([`packet::vxlan`]), by a device of their own.
+//! - [`packet`] (pure): segments and coalesces the large offloaded packets exchanged with the kernel.
+//! - [`tun`], [`udp`]: batched I/O on the TUN device and the UDP socket.
+//! - [`inbox`]: decrypts received datagrams and sorts them by interface.
+//! - [`carrier`]: the threads that move packets between the TUN device and the socket.
+//! - [`UserspaceTunnel`]: peers and sessions.
+//! - [`MeshBackend`]: a node's WireGuard endpoint, of either kind.
+//!
+//! A received packet is dropped unless the sending peer owns its source address. All further filtering is left to
+//! nftables. Clients of published ports have addresses that no node owns, so their packets are encapsulated
+//! ([`packet::vxlan`]) and use a separate ingress interface.
 
 mod carrier;
 mod end;
@@ -34,5 +36,6 @@ pub use kernel::KernelTunnel;
 pub(crate) use tunnel::draw;
 pub use tunnel::{Held, Tunnel};
 
-/// Where nodes were last heard of that say that they are elsewhere: behind something that translates addresses.
+/// The observed endpoints of peers whose packets arrive from an address other than the advertised one, because they are
+/// behind NAT.
 pub type Elsewhere = BTreeMap<MeshKey, SocketAddr>;

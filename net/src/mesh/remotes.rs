@@ -1,4 +1,4 @@
-//! The other nodes with their sessions.
+//! The peers of the userspace tunnel and their WireGuard sessions.
 
 use std::collections::HashMap;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -15,21 +15,21 @@ use super::packet::vxlan::packet_of;
 use super::tunnel::Shared;
 use crate::peers::{Mesh, Owners, PeerState, Zone, inner_address};
 
-/// Another node.
+/// The WireGuard session and connection state for one peer.
 pub(super) struct Remote {
-    /// What numbers of its sessions begin with.
+    /// The upper 24 bits of this peer's session indexes.
     index: u32,
     key: MeshKey,
-    /// Where it said that it is.
+    /// The endpoint that the peer advertises.
     said: SocketAddr,
-    /// Where it was last heard of.
+    /// The source address of the peer's last authenticated packet.
     endpoint: Mutex<SocketAddr>,
     tunn: Mutex<Tunn>,
-    /// It has answered since it was greeted.
+    /// Whether the peer has responded since the last ping.
     answers: AtomicBool,
-    /// It sees this node elsewhere than this one says, and would lose it.
+    /// Whether the peer sees this node behind NAT, and so needs keepalives from it.
     seeks: AtomicBool,
-    /// Bytes of the longest packet that it says has come whole; 0: of none.
+    /// Size in bytes of the largest MTU probe that the peer has acknowledged, or 0 if there is none.
     came: AtomicU16,
 }
 
@@ -48,61 +48,61 @@ impl Remote {
         PeerState { key: self.key, endpoint: self.endpoint(), heard, answers: self.answers.load(Ordering::Relaxed) }
     }
 
-    /// From now on an answer is awaited, or has come.
+    /// Records that the peer has responded (`true`) or that a response is pending (`false`).
     pub(super) fn note_answer(&self, came: bool) {
         self.answers.store(came, Ordering::Relaxed);
     }
 
-    /// From now on it is not known which packets come whole to it.
+    /// Discards the results of earlier MTU probes.
     pub(super) fn forget_lengths(&self) {
         self.came.store(0, Ordering::Relaxed);
     }
 
-    /// One of this length has.
+    /// Records that the peer acknowledged an MTU probe of `length` bytes.
     pub(super) fn note_length(&self, length: u16) {
         self.came.fetch_max(length, Ordering::Relaxed);
     }
 
-    /// The longest of them.
+    /// Returns the size in bytes of the largest acknowledged MTU probe, or 0 if there is none.
     pub(super) fn came(&self) -> u16 {
         self.came.load(Ordering::Relaxed)
     }
 
-    /// Where it says that it is, if it was last heard of elsewhere.
+    /// Returns the advertised endpoint if it differs from the observed one.
     pub(super) fn strayed_from(&self) -> Option<SocketAddr> {
         (self.endpoint() != self.said).then_some(self.said)
     }
 
-    /// Where it was last heard of, if it says that it is elsewhere.
+    /// Returns the peer's key and observed endpoint if that differs from the advertised one.
     pub(super) fn strayed_to(&self) -> Option<(MeshKey, SocketAddr)> {
         self.strayed_from().map(|_| (self.key, self.endpoint()))
     }
 
-    /// It has said that it sees this node elsewhere.
+    /// Records that the peer sees this node behind NAT and needs keepalives.
     pub(super) fn note_search(&self) {
         self.seeks.store(true, Ordering::Relaxed);
     }
 
-    /// What is to be said to it now and then, so that no way is forgotten.
+    /// Returns the probe to send periodically to keep NAT mappings open, if either side is behind NAT.
     pub(super) fn reminder(&self) -> Option<Sign> {
         let strayed = self.strayed_from().map(|_| Sign::Strayed);
         strayed.or(self.seeks.load(Ordering::Relaxed).then_some(Sign::Here))
     }
 
-    /// A packet that must be its own has come from there.
+    /// Updates the observed endpoint after an authenticated packet arrived from `from`.
     pub(super) fn heard_from(&self, from: SocketAddr) {
         *self.endpoint.lock().unwrap_or_else(PoisonError::into_inner) = from;
     }
 }
 
-/// All of them.
+/// All peer sessions, with lookup tables by address, zone, key and session index.
 #[derive(Default)]
 pub(super) struct Remotes {
     pub(super) all: Vec<Arc<Remote>>,
     pub(super) owners: Owners<usize>,
-    /// This node's own address within the tunnel, if clients cross.
+    /// This node's address inside the tunnel, if ingress forwarding is enabled.
     pub(super) own: Option<Ipv6Addr>,
-    /// Of each of them, how its clients are told apart.
+    /// The conntrack zone and inner address of each peer, in the order of `all`.
     crossings: Vec<(Zone, Ipv6Addr)>,
     by_zone: HashMap<Zone, usize>,
     by_key: HashMap<[u8; 32], usize>,
@@ -110,7 +110,8 @@ pub(super) struct Remotes {
 }
 
 impl Remotes {
-    /// The next ones: who was there keeps its sessions. Those that are new come with it; some may be elsewhere than they say.
+    /// Builds the table for a new mesh configuration, and returns it with the newly added peers. Unchanged peers keep
+    /// their sessions. New peers start with their endpoint from `roamed`, if present.
     pub(super) fn after(&self, mesh: &Mesh, shared: &Shared, elsewhere: &Elsewhere) -> (Self, Vec<Arc<Remote>>) {
         let mut next = Self::default();
         let mut added = Vec::new();
@@ -119,7 +120,8 @@ impl Remotes {
             let known = self.by_key.get(peer.key.bytes()).and_then(|at| self.all.get(*at));
             let remote = match known {
                 Some(known) if known.said == peer.endpoint => Arc::clone(known),
-                // Who moves starts anew: it is another boot, or another network.
+                // A changed endpoint means that the peer rebooted or moved to another network, so it gets a new
+                // session.
                 _ => {
                     let index = shared.next_index();
                     let remote = Arc::new(Remote {
@@ -152,7 +154,8 @@ impl Remotes {
         (next, added)
     }
 
-    /// Whose a datagram is that is no beginning of a session, by the number in it.
+    /// Returns the index of the peer that a packet belongs to, based on its receiver index. Returns `None` for a
+    /// handshake initiation.
     pub(super) fn of(&self, packet: &Packet<'_>) -> Option<usize> {
         let number = match packet {
             Packet::HandshakeInit(_) => return None,
@@ -163,24 +166,24 @@ impl Remotes {
         self.by_index.get(&(number >> 8)).copied()
     }
 
-    /// How one's clients are told apart: its number and its address within the tunnel.
+    /// Returns the conntrack zone and inner address of the peer at index `at`.
     pub(super) fn crossing(&self, at: usize) -> Option<(Zone, Ipv6Addr)> {
         self.crossings.get(at).copied()
     }
 
-    /// The packet that says this to one.
+    /// Builds the IP packet that carries `probe` to the peer at index `at`.
     pub(super) fn packet(&self, at: usize, sign: Sign) -> Option<Vec<u8>> {
         let mut packet = Vec::new();
         packet_of(&sign.datagram(), self.own?, self.crossing(at)?.1, &mut packet);
         Some(packet)
     }
 
-    /// Who has this number.
+    /// Returns the index of the peer with this conntrack zone.
     pub(super) fn of_zone(&self, zone: Zone) -> Option<usize> {
         self.by_zone.get(&zone).copied()
     }
 
-    /// Who has this key.
+    /// Returns the index of the peer with this public key.
     pub(super) fn of_key(&self, key: &[u8; 32]) -> Option<usize> {
         self.by_key.get(key).copied()
     }

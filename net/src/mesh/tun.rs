@@ -1,4 +1,4 @@
-//! The device whose packets the mesh carries (`linux/if_tun.h`).
+//! TUN and TAP devices for the mesh (`linux/if_tun.h`).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -17,25 +17,25 @@ const IFF_TAP: libc::c_short = 0x0002;
 const IFF_MULTI_QUEUE: libc::c_short = 0x0100;
 const IFF_NO_PI: libc::c_short = 0x1000;
 const IFF_VNET_HDR: libc::c_short = 0x4000;
-/// Checksums, and TCP of both families, with ECN.
+/// Offload flags for checksums, and for TCP segmentation over IPv4 and IPv6 with ECN.
 const OFFLOADS: libc::c_ulong = 1 | 2 | 4 | 8;
-/// UDP of both families, since Linux 6.2.
+/// Offload flags for UDP segmentation over IPv4 and IPv6, available since Linux 6.2.
 const DATAGRAMS: libc::c_ulong = 0x20 | 0x40;
 
-/// What a device carries.
+/// The type of a TUN/TAP device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Packets.
+    /// A TUN device, which carries IP packets.
     Packets,
-    /// Packets with link addresses.
+    /// A TAP device, which carries Ethernet frames.
     Frames,
 }
 
-/// One queue of the device.
+/// One queue of a multi-queue TUN or TAP device.
 #[derive(Debug)]
 pub struct Queue {
     file: File,
-    /// Whether its kernel takes joined UDP.
+    /// Whether the kernel accepts coalesced UDP packets.
     pub joins_datagrams: bool,
 }
 
@@ -44,18 +44,18 @@ fn failed(step: &'static str) -> impl FnOnce(io::Error) -> Error {
 }
 
 fn ioctl(file: &File, request: libc::Ioctl, argument: libc::c_ulong) -> io::Result<()> {
-    // SAFETY: the requests above take a number, and the descriptor is open.
+    // SAFETY: the requests passed to this function take an integer argument, and the descriptor is open.
     match unsafe { libc::ioctl(file.as_raw_fd(), request, argument) } {
         -1 => Err(io::Error::last_os_error()),
         _ => Ok(()),
     }
 }
 
-/// Opens a queue of the device of this name, which is made if it is not there.
+/// Opens a queue of the named device, and creates the device if it does not exist.
 fn open(name: &str, kind: Kind) -> Result<File, Error> {
     let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE);
     let file = file.map_err(failed("open /dev/net/tun of"))?;
-    // SAFETY: the structure is plain data, for which zeros are valid.
+    // SAFETY: `ifreq` is plain data, for which all zeros are valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
         return Err(Error::InterfaceName { name: name.into() });
@@ -72,18 +72,18 @@ fn open(name: &str, kind: Kind) -> Result<File, Error> {
     Ok(file)
 }
 
-/// Makes a device that stays without a process that holds it, or finds it there.
+/// Creates a persistent device, which remains when no process has it open. Succeeds if the device already exists.
 pub fn create(name: &str, kind: Kind) -> Result<(), Error> {
     ioctl(&open(name, kind)?, TUNSETPERSIST, 1).map_err(failed("keep the device of"))
 }
 
 impl Queue {
-    /// Attaches to a device by so many queues.
+    /// Opens `count` queues of the named device.
     pub fn attach(name: &str, kind: Kind, count: usize) -> Result<Vec<Self>, Error> {
         (0..count).map(|_| Self::of(open(name, kind)?)).collect()
     }
 
-    /// One that a predecessor held.
+    /// Wraps a queue descriptor received from the previous netd.
     pub fn adopt(descriptor: OwnedFd) -> Result<Self, Error> {
         Self::of(File::from(descriptor))
     }
@@ -96,15 +96,15 @@ impl Queue {
         Ok(Self { file, joins_datagrams })
     }
 
-    /// Whether its device is there still. One that somebody has deleted may never wake who waits for it.
+    /// Returns whether the device still exists. Deleting a device does not always wake a thread that is polling it.
     pub fn is_attached(&self) -> bool {
-        // SAFETY: the structure is plain data, for which zeros are valid.
+        // SAFETY: `ifreq` is plain data, for which all zeros are valid.
         let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
         // SAFETY: TUNGETIFF fills in a `struct ifreq`, which lives until the call returns.
         unsafe { libc::ioctl(self.file.as_raw_fd(), TUNGETIFF, &raw mut request) != -1 }
     }
 
-    /// Reads one packet with its header; `None` when there is none.
+    /// Reads one packet with its virtio header and returns the length, or `None` if no packet is available.
     pub fn read(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         match rustix::io::read(&self.file, buffer) {
             Ok(length) => Ok(Some(length)),
@@ -113,7 +113,7 @@ impl Queue {
         }
     }
 
-    /// Writes one packet with its header.
+    /// Writes one packet with its virtio header.
     pub fn write(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         rustix::io::writev(&self.file, parts)?;
         Ok(())

@@ -1,4 +1,4 @@
-//! A node's end of the mesh.
+//! The mesh backend that runs WireGuard in userspace, using boringtun.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -25,12 +25,12 @@ use super::{carrier, workers};
 use crate::Error;
 use crate::peers::{Mesh, PeerState};
 
-/// Queues of the device at most, each with a socket and its threads.
+/// Maximum number of TUN queues. Each queue has a separate socket and threads.
 const THREADS: usize = 4;
-/// Numbers of peers have 24 bits.
+/// Peer indexes are 24 bits wide.
 const INDEX_MASK: u32 = 0x00ff_ffff;
 
-/// What all threads share.
+/// State shared by all threads of the userspace tunnel.
 pub(super) struct Shared {
     secret: StaticSecret,
     public: PublicKey,
@@ -40,7 +40,7 @@ pub(super) struct Shared {
     mtu: AtomicUsize,
     index: AtomicU32,
     pub(super) queues: Vec<Queue>,
-    /// Those of the device by which clients cross.
+    /// The queues of the ingress interface.
     pub(super) ingress: Vec<Queue>,
     pub(super) sockets: Vec<Socket>,
     pub(super) stop: OwnedFd,
@@ -61,7 +61,7 @@ impl Shared {
         self.mtu.load(Ordering::Relaxed)
     }
 
-    /// The device or the socket cannot be used any more.
+    /// Logs a fatal error of the TUN device or the socket, and marks the tunnel as broken.
     pub(super) fn give_up(&self, error: &std::io::Error) {
         tracing::warn!(%error, "the mesh is cut off from its device or its port");
         self.broken.store(true, Ordering::Relaxed);
@@ -80,7 +80,8 @@ impl Shared {
     }
 }
 
-/// A node's end of the mesh; it ends with this value, and the device stays.
+/// A node's WireGuard endpoint, implemented in userspace. Dropping it stops the threads but leaves the interface in
+/// place.
 pub struct Tunnel {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -97,15 +98,15 @@ impl fmt::Debug for Held {
     }
 }
 
-/// What a successor needs to go on: its descriptors come apart.
+/// The mesh state that netd hands over to its successor. The descriptors are passed separately.
 pub struct Held {
-    /// The private key.
+    /// The WireGuard private key.
     pub secret: [u8; 32],
-    /// How many queues of the device.
+    /// The number of queues of the mesh interface.
     pub queues: usize,
-    /// How many sockets.
+    /// The number of UDP sockets.
     pub sockets: usize,
-    /// How many queues of the device by which clients cross.
+    /// The number of queues of the ingress interface.
     pub ingress: usize,
 }
 
@@ -115,7 +116,7 @@ impl fmt::Debug for Tunnel {
     }
 }
 
-/// A new private key.
+/// Generates a new WireGuard private key.
 pub(crate) fn draw() -> Result<[u8; 32], Error> {
     let mut secret = [0; 32];
     let drawn = SystemRandom::new().fill(&mut secret);
@@ -123,7 +124,7 @@ pub(crate) fn draw() -> Result<[u8; 32], Error> {
     Ok(secret)
 }
 
-/// A private key as the kernel keeps it (RFC 7748, section 5).
+/// Clamps a private key, as the kernel does when it stores one (RFC 7748, section 5).
 pub(super) const fn clamp(mut secret: [u8; 32]) -> [u8; 32] {
     secret[0] &= 248;
     secret[31] = (secret[31] & 127) | 64;
@@ -134,17 +135,17 @@ fn ingress_device(mesh: &Mesh) -> Option<String> {
     mesh.ingress.as_ref().map(|ingress| ingress.device.clone())
 }
 
-/// Attaches to the device by which clients cross, if there is to be one.
+/// Opens `count` queues of the ingress interface, or none if the mesh has no ingress.
 fn ingress(mesh: &Mesh, count: usize) -> Result<Vec<Queue>, Error> {
     ingress_device(mesh).map_or(Ok(Vec::new()), |device| Queue::attach(&device, Kind::Frames, count))
 }
 
 impl Tunnel {
-    /// Attaches to the device, binds the port and starts, with this private key or with a new one. Some nodes may be elsewhere than they
-    /// say.
+    /// Attaches to the TUN device, binds the UDP port and starts the threads. Generates a private key if `secret` is
+    /// `None`. `roamed` holds the last observed endpoints of peers behind NAT.
     ///
     /// # Errors
-    /// What cannot be had of the device and the port.
+    /// Fails if the device cannot be opened or the port cannot be bound.
     pub fn open(mesh: &Mesh, secret: Option<[u8; 32]>, elsewhere: &Elsewhere) -> Result<Self, Error> {
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS);
         let sockets = Socket::bind(mesh.port, count)?;
@@ -153,10 +154,11 @@ impl Tunnel {
         Self::start(mesh, (secret, elsewhere), queues, ingress(mesh, count)?, sockets)
     }
 
-    /// Goes on with what a predecessor held: queues first, then sockets, then the queues by which clients cross.
+    /// Resumes the tunnel with descriptors from the previous netd: the TUN queues, then the sockets, then the ingress
+    /// queues.
     ///
     /// # Errors
-    /// If they are not what they should be.
+    /// Fails if the descriptors do not match `handover`.
     pub fn adopt(mesh: &Mesh, held: &Held, descriptors: Vec<OwnedFd>, elsewhere: &Elsewhere) -> Result<Self, Error> {
         if descriptors.len() != held.queues + held.sockets + held.ingress
             || held.queues == 0
@@ -221,7 +223,8 @@ impl Tunnel {
         Ok(())
     }
 
-    /// Speaks to these peers from now on. With new ones a session is begun at once: whoever learns of the other last succeeds.
+    /// Replaces the set of peers, and starts a handshake with each new one immediately. Of two nodes, the handshake of
+    /// the one that learns of the other last succeeds.
     pub fn set_peers(&self, mesh: &Mesh) {
         self.lead(mesh, &Elsewhere::new());
     }
@@ -235,14 +238,14 @@ impl Tunnel {
         }
     }
 
-    /// Whether this is what carries that mesh, and still can.
+    /// Returns whether this tunnel was started with the interfaces and port of `mesh` and is still working.
     pub fn carries(&self, mesh: &Mesh) -> bool {
         let is_same = (&self.device, self.port, &self.ingress) == (&mesh.device, mesh.port, &ingress_device(mesh));
         let mut queues = self.shared.queues.iter().chain(&self.shared.ingress);
         is_same && !self.shared.broken.load(Ordering::Relaxed) && queues.all(Queue::is_attached)
     }
 
-    /// Begins a session with every peer, to find out who answers.
+    /// Starts a handshake with every peer to find out which ones respond.
     pub fn greet(&self) {
         for remote in &self.shared.remotes().all {
             remote.note_answer(false);
@@ -250,7 +253,8 @@ impl Tunnel {
         }
     }
 
-    /// Sends packets of these lengths to every peer to which none as long has come, as far as is known; `anew`: nothing is.
+    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
+    /// `reset` first discards earlier results.
     pub fn ask(&self, lengths: &[u16], anew: bool) {
         let remotes = self.shared.remotes();
         for (at, remote) in remotes.all.iter().enumerate() {
@@ -262,38 +266,39 @@ impl Tunnel {
         }
     }
 
-    /// Of each peer, the length of the longest packet that has come whole to it since it was asked anew; 0: of none.
+    /// Returns, for each peer, the size in bytes of the largest MTU probe acknowledged since the last reset, or 0 if
+    /// there is none.
     pub fn came(&self) -> Vec<u16> {
         self.shared.remotes().all.iter().map(|remote| remote.came()).collect()
     }
 
-    /// Keeps the way to those open that are elsewhere than they say, and from those that see this node so, as it does by itself now and
-    /// then.
+    /// Sends keepalives to the peers that are behind NAT or that see this node behind NAT. The tunnel also does this
+    /// periodically.
     pub fn touch(&self) {
         workers::touch(&self.shared);
     }
 
-    /// The peers that are elsewhere than they say.
+    /// Returns the observed endpoints that differ from the advertised ones.
     pub fn elsewhere(&self) -> Elsewhere {
         self.shared.remotes().all.iter().filter_map(|remote| remote.strayed_to()).collect()
     }
 
-    /// The peers as they are now.
+    /// Returns the current state of each peer.
     pub fn peers(&self) -> Vec<PeerState> {
         self.shared.remotes().all.iter().map(|remote| remote.state()).collect()
     }
 
-    /// Who this node is in the mesh.
+    /// Returns this node's WireGuard public key.
     pub fn key(&self) -> MeshKey {
         MeshKey::new(*self.shared.public.as_bytes())
     }
 
-    /// The private key.
+    /// Returns this node's WireGuard private key.
     pub fn secret(&self) -> [u8; 32] {
         self.shared.secret.to_bytes()
     }
 
-    /// What a successor needs, with its descriptors, in the order in which they are adopted.
+    /// Returns the state to hand over to the next netd, and the descriptors in the order that [`Self::adopt`] expects.
     pub fn held(&self) -> (Held, Vec<BorrowedFd<'_>>) {
         let Shared { queues, sockets, ingress, .. } = &*self.shared;
         let held = Held { secret: self.secret(), queues: queues.len(), sockets: sockets.len(), ingress: ingress.len() };

@@ -1,4 +1,4 @@
-//! The socket that the tunnel's datagrams come and go by, many in one call (udp(7): UDP_SEGMENT, UDP_GRO).
+//! The UDP socket of the tunnel, with batched sending and receiving (udp(7): `UDP_SEGMENT`, `UDP_GRO`).
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,17 +8,17 @@ use crate::Error;
 
 const UDP_SEGMENT: libc::c_int = 103;
 const UDP_GRO: libc::c_int = 104;
-/// Bytes that may wait for this process, or for the network.
+/// Size in bytes of the socket's receive buffer and of its send buffer.
 const QUEUE: libc::c_int = 4 << 20;
-/// Messages in one call, each of up to [`LARGEST`] bytes.
+/// Maximum number of messages received in one call, each of up to [`MAX_MESSAGE_LEN`] bytes.
 pub const MESSAGES: usize = 8;
-/// Bytes of the largest message.
+/// Maximum size of a message in bytes.
 pub const LARGEST: usize = 65_535;
-/// Datagrams that one message may be cut into (UDP_MAX_SEGMENTS), and their bytes.
+/// Maximum number of datagrams in one segmented message (`UDP_MAX_SEGMENTS`), and their maximum total size in bytes.
 const SEGMENTS: usize = 64;
 const SEGMENTED: usize = 65_000;
 
-/// A socket.
+/// A non-blocking UDP socket for mesh traffic.
 #[derive(Debug)]
 pub struct Socket {
     fd: OwnedFd,
@@ -29,36 +29,37 @@ fn failed(step: &'static str) -> impl FnOnce(io::Error) -> Error {
     move |source| Error::Mesh { step, source }
 }
 
-/// Sets an option of a socket.
+/// Sets an integer socket option.
 pub(crate) fn option(fd: &impl AsRawFd, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> io::Result<()> {
-    // SAFETY: the value is a live int of the length given.
+    // SAFETY: the pointer refers to a live `c_int`, and the length is its size.
     let done = unsafe {
         libc::setsockopt(fd.as_raw_fd(), level, name, (&raw const value).cast(), size_of::<libc::c_int>() as u32)
     };
     if done == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// What an option of a socket is.
+/// Returns the value of an integer socket option.
 pub(crate) fn option_of(fd: &impl AsRawFd, level: libc::c_int, name: libc::c_int) -> io::Result<libc::c_int> {
     let mut value: libc::c_int = 0;
     let mut length = size_of::<libc::c_int>() as libc::socklen_t;
-    // SAFETY: the value and its length are live and belong together.
+    // SAFETY: both pointers refer to live variables, and `length` is the size of `value`.
     let done = unsafe { libc::getsockopt(fd.as_raw_fd(), level, name, (&raw mut value).cast(), &raw mut length) };
     if done == -1 { Err(io::Error::last_os_error()) } else { Ok(value) }
 }
 
 fn open(family: libc::c_int) -> io::Result<OwnedFd> {
-    // SAFETY: it takes numbers only.
+    // SAFETY: `socket` takes only integer arguments.
     let fd = unsafe { libc::socket(family, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK, 0) };
     if fd == -1 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just made it for this process.
+    // SAFETY: `socket` has just returned this descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 impl Socket {
-    /// So many sockets of one port, on all addresses of the host: each peer's datagrams come by one of them, in order.
+    /// Binds `count` sockets to the same port on all host addresses. All datagrams of a peer arrive on the same socket,
+    /// in order.
     pub fn bind(port: u16, count: usize) -> Result<Vec<Self>, Error> {
         (0..count).map(|_| Self::one(port)).collect()
     }
@@ -66,7 +67,7 @@ impl Socket {
     fn one(port: u16) -> Result<Self, Error> {
         let (fd, six) = match open(libc::AF_INET6) {
             Ok(fd) => (fd, true),
-            // A kernel without IPv6.
+            // The kernel does not support IPv6.
             Err(_) => (open(libc::AF_INET).map_err(failed("open the socket of"))?, false),
         };
         if six {
@@ -75,7 +76,7 @@ impl Socket {
         option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1).map_err(failed("set up the socket of"))?;
         let any: IpAddr = if six { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
         let (address, length) = encode(SocketAddr::new(any, port), six);
-        // SAFETY: the address is a live structure of the length given.
+        // SAFETY: `address` is a live socket address of `length` bytes.
         if unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), length) } == -1 {
             let source = io::Error::last_os_error();
             return Err(Error::MeshPort { port, source });
@@ -83,20 +84,21 @@ impl Socket {
         Self { fd, six }.set_up()
     }
 
-    /// One of an address that only a device's packets reach: nobody else speaks to it.
+    /// Binds a socket to `address` that receives only packets arriving on the interface `device`.
     pub fn on_device(address: SocketAddr, device: &str) -> Result<Self, Error> {
-        // Nodes that carry the mesh themselves leave it out, as the packet within has one; what goes by a kernel's hooks needs it.
+        // Nodes with userspace WireGuard omit the UDP checksum, because the inner packet has one. The kernel's IPv6
+        // stack drops such datagrams unless this option is set.
         const UDP_NO_CHECK6_RX: libc::c_int = 102;
         let fd = open(libc::AF_INET6).map_err(failed("open the socket of"))?;
         let bind = || {
             option(&fd, libc::SOL_UDP, UDP_NO_CHECK6_RX, 1)?;
-            // SAFETY: the name lives until the call returns, and is of the length given.
+            // SAFETY: `device` outlives the call, and `length` is its length.
             let bound = unsafe {
                 let (name, length) = (device.as_ptr().cast(), device.len() as libc::socklen_t);
                 libc::setsockopt(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_BINDTODEVICE, name, length)
             };
             let (address, length) = encode(address, true);
-            // SAFETY: the address is a live structure of the length given.
+            // SAFETY: `address` is a live socket address of `length` bytes.
             if bound == -1 || unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), length) } == -1 {
                 return Err(io::Error::last_os_error());
             }
@@ -106,19 +108,21 @@ impl Socket {
         Self { fd, six: true }.set_up()
     }
 
-    /// One that a predecessor held.
+    /// Wraps a socket received from the previous netd.
     pub fn adopt(fd: OwnedFd) -> Result<Self, Error> {
         let domain = option_of(&fd, libc::SOL_SOCKET, libc::SO_DOMAIN);
         Self { fd, six: domain.is_ok_and(|domain| domain == libc::AF_INET6) }.set_up()
     }
 
     fn set_up(self) -> Result<Self, Error> {
-        // Packets that are too long on some way are cut on it, rather than lost: the device's MTU is what sees to that.
+        // Allow fragmentation, so that packets too large for a path are not lost. The MTU of the interface normally
+        // avoids this.
         let _ = option(&self.fd, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT);
         if self.six {
             let _ = option(&self.fd, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_DONT);
         }
-        // Without the right to more it has what the host allows; joined datagrams are a gain and no need.
+        // Errors are ignored. Without the privilege to force the buffer sizes, the host's defaults apply. UDP GRO is
+        // only an optimization.
         for name in [libc::SO_RCVBUFFORCE, libc::SO_SNDBUFFORCE] {
             let _ = option(&self.fd, libc::SOL_SOCKET, name, QUEUE);
         }
@@ -126,10 +130,10 @@ impl Socket {
         Ok(self)
     }
 
-    /// Sends one datagram; one that cannot go is lost, as datagrams are.
+    /// Sends one datagram. Errors are ignored, so the datagram may be dropped.
     pub fn send(&self, datagram: &[u8], to: SocketAddr) {
         let (address, length) = encode(to, self.six);
-        // SAFETY: datagram and address are live and of the lengths given.
+        // SAFETY: `datagram` and `address` are live and have the lengths passed.
         unsafe {
             libc::sendto(
                 self.fd.as_raw_fd(),
@@ -149,9 +153,9 @@ impl AsFd for Socket {
     }
 }
 
-/// An address as the socket's family has it.
+/// Encodes a socket address for an IPv4 or IPv6 socket. IPv4 addresses are mapped for an IPv6 socket.
 fn encode(address: SocketAddr, six: bool) -> (libc::sockaddr_storage, libc::socklen_t) {
-    // SAFETY: the structure is plain data, for which zeros are valid.
+    // SAFETY: `sockaddr_storage` is plain data, for which all zeros are valid.
     let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
     let place = &raw mut storage;
     let length = match (address.ip(), six) {
@@ -162,7 +166,7 @@ fn encode(address: SocketAddr, six: bool) -> (libc::sockaddr_storage, libc::sock
                 sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(four.octets()) },
                 sin_zero: [0; 8],
             };
-            // SAFETY: a storage has room for every address, and is aligned for it.
+            // SAFETY: `sockaddr_storage` is large enough and aligned for every socket address type.
             unsafe { place.cast::<libc::sockaddr_in>().write(value) };
             size_of::<libc::sockaddr_in>()
         }
@@ -178,7 +182,7 @@ fn encode(address: SocketAddr, six: bool) -> (libc::sockaddr_storage, libc::sock
                 sin6_addr: libc::in6_addr { s6_addr: octets },
                 sin6_scope_id: if let SocketAddr::V6(six) = address { six.scope_id() } else { 0 },
             };
-            // SAFETY: as above.
+            // SAFETY: `sockaddr_storage` is large enough and aligned for every socket address type.
             unsafe { place.cast::<libc::sockaddr_in6>().write(value) };
             size_of::<libc::sockaddr_in6>()
         }
@@ -190,13 +194,13 @@ fn decode(storage: &libc::sockaddr_storage) -> Option<SocketAddr> {
     let place = &raw const *storage;
     match libc::c_int::from(storage.ss_family) {
         libc::AF_INET => {
-            // SAFETY: the family says what it holds.
+            // SAFETY: the family is `AF_INET`, so the storage holds a `sockaddr_in`.
             let address = unsafe { &*place.cast::<libc::sockaddr_in>() };
             let ip = Ipv4Addr::from(address.sin_addr.s_addr.to_ne_bytes());
             Some(SocketAddr::new(ip.into(), u16::from_be(address.sin_port)))
         }
         libc::AF_INET6 => {
-            // SAFETY: the family says what it holds.
+            // SAFETY: the family is `AF_INET6`, so the storage holds a `sockaddr_in6`.
             let address = unsafe { &*place.cast::<libc::sockaddr_in6>() };
             let ip = Ipv6Addr::from(address.sin6_addr.s6_addr);
             let port = u16::from_be(address.sin6_port);
@@ -209,7 +213,7 @@ fn decode(storage: &libc::sockaddr_storage) -> Option<SocketAddr> {
     }
 }
 
-/// Datagrams that wait to be sent together.
+/// A batch of datagrams waiting to be sent.
 #[derive(Debug)]
 pub struct Outgoing {
     buffer: Vec<u8>,
@@ -217,7 +221,7 @@ pub struct Outgoing {
     messages: Vec<Message>,
 }
 
-/// Datagrams of one length, but for the last, to one place.
+/// Datagrams to one destination that are sent as a single GSO message. All but the last have the same length.
 #[derive(Debug, Clone, Copy)]
 struct Message {
     to: SocketAddr,
@@ -227,7 +231,7 @@ struct Message {
     count: usize,
 }
 
-/// Bytes that wait at most, and messages.
+/// Number of bytes, and of messages, at which a send batch is full.
 const WAITING: usize = 4 * LARGEST;
 const WAITING_MESSAGES: usize = 64;
 
@@ -238,22 +242,23 @@ impl Default for Outgoing {
 }
 
 impl Outgoing {
-    /// Whether it should be sent before more comes: what the device hands over at once always finds room then.
+    /// Returns whether the batch must be sent before more is added. A batch that is not full has space for one more
+    /// read from the TUN device.
     pub fn is_full(&self) -> bool {
         self.used >= WAITING || self.messages.len() >= WAITING_MESSAGES
     }
 
-    /// Where the next datagram of at most so many bytes is to be written; `None` where there is no room left.
+    /// Returns the buffer space for the next datagram of at most `length` bytes, or `None` if there is not enough.
     pub fn room(&mut self, length: usize) -> Option<&mut [u8]> {
         self.buffer.get_mut(self.used..)?.get_mut(..length)
     }
 
-    /// So many bytes were written there.
+    /// Adds a datagram of `length` bytes that was written to the space from [`Self::reserve`].
     pub fn add(&mut self, length: usize, to: SocketAddr) {
         let start = self.used;
         self.used += length;
         if let Some(last) = self.messages.last_mut() {
-            // Only the last one may be shorter than the others.
+            // Only the last datagram of a message may be shorter than the others.
             let is_open = last.length == last.segment * last.count && last.count < SEGMENTS;
             if is_open && last.to == to && length <= last.segment && last.length + length <= SEGMENTED {
                 (last.length, last.count) = (last.length + length, last.count + 1);
@@ -263,14 +268,14 @@ impl Outgoing {
         self.messages.push(Message { to, start, length, segment: length, count: 1 });
     }
 
-    /// Sends what waits, and waits for the network to take it. What cannot go is lost, as datagrams are.
+    /// Sends the whole batch, blocking while the socket buffer is full. Datagrams that fail to send are dropped.
     pub fn flush(&mut self, socket: &Socket) {
         while !self.offer(socket) {
             wait_writable(socket);
         }
     }
 
-    /// The same as far as the network takes it at once; whether that was all.
+    /// Sends as much of the batch as possible without blocking. Returns whether the batch is now empty.
     pub fn offer(&mut self, socket: &Socket) -> bool {
         let mut sent = 0;
         while let Some(rest) = self.messages.get(sent..).filter(|rest| !rest.is_empty()) {
@@ -283,7 +288,8 @@ impl Outgoing {
                             self.messages.drain(..sent);
                             return false;
                         }
-                        // A device that cannot sum up, or a way too narrow: one by one, and in pieces.
+                        // The NIC lacks checksum offload, or the path MTU is too small. Send the datagrams
+                        // individually, which allows fragmentation.
                         Some(libc::EIO | libc::EINVAL | libc::EMSGSIZE) if rest[0].count > 1 => {
                             let Message { to, start, length, segment, .. } = rest[0];
                             let whole = self.buffer.get(start..start + length).unwrap_or_default();
@@ -307,7 +313,7 @@ fn wait_writable(socket: &Socket) {
     let _ = rustix::event::poll(&mut poll, Some(&patience));
 }
 
-/// Room for one control message.
+/// An aligned buffer for one control message.
 type Control = [u64; 4];
 
 fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result<usize> {
@@ -323,7 +329,7 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
     let mut controls: Vec<Control> = vec![[0; 4]; messages.len()];
     let mut headers = Vec::with_capacity(messages.len());
     for (index, message) in messages.iter().enumerate() {
-        // SAFETY: the structure is plain data, for which zeros are valid.
+        // SAFETY: `mmsghdr` is plain data, for which all zeros are valid.
         let mut header: libc::mmsghdr = unsafe { std::mem::zeroed() };
         header.msg_hdr.msg_name = (&raw mut addresses[index].0).cast();
         header.msg_hdr.msg_namelen = addresses[index].1;
@@ -331,7 +337,8 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
         header.msg_hdr.msg_iovlen = 1;
         if message.count > 1 {
             header.msg_hdr.msg_control = controls[index].as_mut_ptr().cast();
-            // SAFETY: the lengths are of one control message, for which there is room, and its data is a u16.
+            // SAFETY: the control buffer has space for one control message with a `u16` as data, and the lengths
+            // describe exactly that.
             unsafe {
                 header.msg_hdr.msg_controllen = libc::CMSG_SPACE(size_of::<u16>() as u32) as _;
                 let control = libc::CMSG_FIRSTHDR(&raw const header.msg_hdr);
@@ -343,16 +350,16 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
         }
         headers.push(header);
     }
-    // SAFETY: headers point to addresses, parts and controls that live until the call returns.
+    // SAFETY: `headers` points into `addresses`, `parts` and `controls`, which outlive the call.
     let sent = unsafe { libc::sendmmsg(socket.fd.as_raw_fd(), headers.as_mut_ptr(), headers.len() as u32, 0) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
-/// Datagrams that have come.
+/// A batch of received datagrams.
 #[derive(Debug)]
 pub struct Incoming {
     buffers: Vec<u8>,
-    /// Of each message: from where, its bytes, and those of each datagram in it.
+    /// For each message: the sender, the total length, and the length of each datagram in it.
     messages: Vec<(SocketAddr, usize, usize)>,
 }
 
@@ -363,15 +370,15 @@ impl Default for Incoming {
 }
 
 impl Incoming {
-    /// Receives what is there; whether anything was.
+    /// Receives pending datagrams without blocking. Returns whether there were any.
     pub fn receive(&mut self, socket: &Socket) -> io::Result<bool> {
         self.messages.clear();
-        // SAFETY: the structures are plain data, for which zeros are valid.
+        // SAFETY: `sockaddr_storage` is plain data, for which all zeros are valid.
         let mut addresses: [libc::sockaddr_storage; MESSAGES] = unsafe { std::mem::zeroed() };
         let mut controls: [Control; MESSAGES] = [[0; 4]; MESSAGES];
-        // SAFETY: as above.
+        // SAFETY: `iovec` is plain data, for which all zeros are valid.
         let mut parts: [libc::iovec; MESSAGES] = unsafe { std::mem::zeroed() };
-        // SAFETY: as above.
+        // SAFETY: `mmsghdr` is plain data, for which all zeros are valid.
         let mut headers: [libc::mmsghdr; MESSAGES] = unsafe { std::mem::zeroed() };
         for (index, buffer) in self.buffers.chunks_exact_mut(LARGEST).enumerate().take(MESSAGES) {
             parts[index] = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
@@ -383,7 +390,7 @@ impl Incoming {
             header.msg_control = controls[index].as_mut_ptr().cast();
             header.msg_controllen = size_of::<Control>() as _;
         }
-        // SAFETY: headers point to buffers, addresses and controls that live until the call returns.
+        // SAFETY: `headers` points to buffers, addresses and control buffers that outlive the call.
         let count = unsafe {
             libc::recvmmsg(
                 socket.fd.as_raw_fd(),
@@ -396,7 +403,7 @@ impl Incoming {
         let Ok(count) = usize::try_from(count) else {
             let error = io::Error::last_os_error();
             return match error.raw_os_error() {
-                // What the network says of datagrams that were sent before is no failure of receiving.
+                // ICMP errors for datagrams sent earlier are not receive failures.
                 Some(libc::EAGAIN | libc::EINTR | libc::ECONNREFUSED | libc::EHOSTUNREACH | libc::ENETUNREACH) => {
                     Ok(false)
                 }
@@ -412,16 +419,16 @@ impl Incoming {
         Ok(count > 0)
     }
 
-    /// Each message: from where, its bytes, and the length of the datagrams in it.
+    /// Returns the sender, the data and the datagram (segment) length of each received message.
     pub fn messages(&self) -> impl Iterator<Item = (SocketAddr, &[u8], usize)> {
         let buffers = self.buffers.chunks_exact(LARGEST);
         self.messages.iter().zip(buffers).map(|((from, length, segment), buffer)| (*from, &buffer[..*length], *segment))
     }
 }
 
-/// Of how many bytes the datagrams are that the kernel has joined.
+/// Returns the size in bytes of the datagrams that the kernel coalesced into this message (`UDP_GRO`).
 fn segment(header: &libc::msghdr) -> Option<usize> {
-    // SAFETY: the kernel has filled the header in, and its control messages are walked as it says.
+    // SAFETY: the kernel has filled in the header, and the `CMSG_*` macros stay within its control buffer.
     unsafe {
         let mut control = libc::CMSG_FIRSTHDR(header);
         while !control.is_null() {

@@ -1,4 +1,4 @@
-//! What the threads of the mesh do: packets out, datagrams in, and what is due by the clock.
+//! The work of the mesh threads: encrypting and sending packets, and running the WireGuard timers.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,18 +18,18 @@ use super::tun::Queue;
 use super::tunnel::Shared;
 use super::udp::{LARGEST, Outgoing, Socket};
 
-/// How often it is looked whether something is due.
+/// Interval at which the WireGuard timers are checked.
 const TICK: Duration = Duration::from_millis(250);
-/// How often those hear from each other of whom one is elsewhere than it says: whatever translates its address forgets it otherwise (RFC
-/// 4787 asks for two minutes, many have 30 s).
+/// Interval between keepalives when one of two peers is behind NAT. Without them the NAT mapping expires: RFC 4787
+/// requires two minutes, but many devices use 30 s.
 const TOUCH: Duration = Duration::from_secs(25);
-/// Bytes that the protocol adds to a packet, and its longest message of its own.
+/// Number of bytes that WireGuard adds to a packet, and the size of its largest handshake message.
 const OVERHEAD: usize = 32;
 pub(super) const HANDSHAKE: usize = 148;
-/// Kind of a message that begins a session.
+/// WireGuard message type of a handshake initiation.
 const BEGIN: u8 = 1;
 
-/// Waits until there is something to read; whether the mesh goes on.
+/// Waits until `source` is readable. Returns `false` if the mesh has stopped.
 pub(super) fn wait(stop: &OwnedFd, what: &impl AsFd) -> bool {
     let mut fds = [PollFd::new(what, PollFlags::IN), PollFd::new(stop, PollFlags::IN)];
     let _ = poll(&mut fds, None);
@@ -42,7 +42,7 @@ pub(super) fn has_ended(stop: &OwnedFd, patience: Duration) -> bool {
     matches!(poll(&mut fds, Some(&patience)), Ok(1..))
 }
 
-/// The socket that a thread without one of its own sends by.
+/// Returns the socket for threads that do not have a dedicated one.
 fn any_socket(shared: &Shared) -> Option<&Socket> {
     shared.sockets.first()
 }
@@ -51,7 +51,7 @@ fn socket_of(shared: &Shared, number: usize) -> Option<&Socket> {
     shared.sockets.get(number).or_else(|| any_socket(shared))
 }
 
-/// From one queue of the device by which clients cross to the peers.
+/// Forwards packets from one queue of the ingress interface to the peers.
 pub(super) fn carry_across(shared: &Shared, number: usize) {
     let mut around = Vec::with_capacity(LARGEST);
     let (Some(queue), Some(socket)) = (shared.ingress.get(number), socket_of(shared, number)) else { return };
@@ -62,7 +62,7 @@ pub(super) fn carry_across(shared: &Shared, number: usize) {
     }
 }
 
-/// From a queue to the peers, until the end; `seal` makes datagrams of what the buffer holds.
+/// Forwards packets from a queue to the peers until the mesh stops. `encode` turns each packet into datagrams.
 pub(super) fn carry(
     stop: &OwnedFd,
     queue: &Queue,
@@ -77,7 +77,7 @@ pub(super) fn carry(
     Ok(())
 }
 
-/// Packets of a queue on their way to the peers.
+/// The read buffer and send batch for packets going from a queue to the peers.
 pub(super) struct Outbound {
     buffer: Vec<u8>,
     pub(super) outgoing: Outgoing,
@@ -89,7 +89,7 @@ impl Default for Outbound {
     }
 }
 
-/// What was read of a queue in one turn.
+/// The number of packets and bytes read from a queue in one batch.
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) packets: usize,
@@ -97,10 +97,11 @@ pub(super) struct Gathered {
 }
 
 impl Outbound {
-    /// Packets of one turn at most: those that are for nobody fill nothing.
+    /// Maximum number of packets read in one batch. This limit is needed because dropped packets do not fill the send
+    /// batch.
     pub(super) const PACKETS: usize = 256;
 
-    /// Has `seal` make datagrams of what the queue has, until it has no more or they are to be sent.
+    /// Reads packets from `queue` and passes them to `encode`, until the queue is empty or the batch is full.
     pub(super) fn gather(
         &mut self,
         queue: &Queue,
@@ -117,7 +118,8 @@ impl Outbound {
     }
 }
 
-/// Encrypts what the device has handed over, for whoever owns its destination; for nobody it is dropped.
+/// Encrypts a packet from the TUN device for the peer that owns its destination address. Drops the packet if no peer
+/// does.
 pub(super) fn seal(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut Outgoing) {
     let destination = buffer.get(HEADER..length).and_then(addresses).map(|(_, destination)| destination);
     let remotes = shared.remotes();
@@ -125,7 +127,7 @@ pub(super) fn seal(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: 
     let Some(remote) = owner.and_then(|at| remotes.all.get(at)) else { return };
     let to = remote.endpoint();
     let mut tunn = remote.tunn();
-    // What is not as it says is dropped.
+    // Malformed packets are dropped.
     let _ = split(buffer, length, shared.mtu(), |packet| {
         let Some(room) = outgoing.room((packet.len() + OVERHEAD).max(HANDSHAKE)) else { return };
         if let TunnResult::WriteToNetwork(datagram) = tunn.encapsulate(packet, room) {
@@ -135,7 +137,8 @@ pub(super) fn seal(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: 
     });
 }
 
-/// Encrypts a client's packets, for whoever its link address says.
+/// Encapsulates and encrypts a frame from the ingress interface for the peer that its destination MAC address
+/// identifies.
 fn seal_client(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut Outgoing, around: &mut Vec<u8>) {
     let remotes = shared.remotes();
     let at = strip(buffer, length).and_then(|zone| remotes.of_zone(zone));
@@ -153,7 +156,7 @@ fn seal_client(shared: &Shared, buffer: &mut [u8], length: usize, outgoing: &mut
     });
 }
 
-/// Begins a session.
+/// Sends a WireGuard handshake initiation to a peer.
 pub(super) fn greet(shared: &Shared, remote: &Arc<Remote>) {
     let mut message = [0; HANDSHAKE];
     let Some(socket) = any_socket(shared) else { return };
@@ -163,7 +166,7 @@ pub(super) fn greet(shared: &Shared, remote: &Arc<Remote>) {
     }
 }
 
-/// Says something to another node within the tunnel.
+/// Sends a probe through the tunnel to the peer at index `at`.
 pub(super) fn say(shared: &Shared, remotes: &Remotes, at: usize, sign: Sign) {
     let (Some(remote), Some(packet)) = (remotes.all.get(at), remotes.packet(at, sign)) else { return };
     let Some(socket) = any_socket(shared) else { return };
@@ -174,8 +177,8 @@ pub(super) fn say(shared: &Shared, remotes: &Remotes, at: usize, sign: Sign) {
     }
 }
 
-/// Reminds those that are elsewhere than they say, and those that see this node elsewhere. Only who is behind something that translates
-/// addresses can open the way through it.
+/// Sends keepalives to the peers that are behind NAT or that see this node behind NAT. Only the side behind the NAT can
+/// open a mapping through it.
 pub(super) fn touch(shared: &Shared) {
     let remotes = shared.remotes();
     for (at, remote) in remotes.all.iter().enumerate() {
@@ -183,7 +186,7 @@ pub(super) fn touch(shared: &Shared) {
     }
 }
 
-/// Renews keys, keeps sessions alive, tries again: what the protocol wants done in time.
+/// Runs the WireGuard timers for rekeying, keepalives and retries until the mesh stops.
 pub(super) fn keep_time(shared: &Shared) {
     let mut message = vec![0; LARGEST];
     let Some(socket) = any_socket(shared) else { return };
@@ -194,7 +197,7 @@ pub(super) fn keep_time(shared: &Shared) {
             let to = remote.endpoint();
             if let TunnResult::WriteToNetwork(message) = remote.tunn().update_timers(&mut message) {
                 socket.send(message, to);
-                // Whoever does not answer there may be where it says again.
+                // A peer that does not respond at its observed endpoint may be back at the advertised one.
                 if let Some(said) = remote.strayed_from().filter(|_| message.first() == Some(&BEGIN)) {
                     socket.send(message, said);
                 }

@@ -1,4 +1,4 @@
-//! The agent's side of netd.
+//! The agent's client for netd.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -14,9 +14,9 @@ use super::protocol::{self, Reply, Report, Request, Tables, VERSION};
 use crate::Error;
 use crate::peers::{Lengths, PeerState};
 
-/// How long netd has for an answer; a thousand containers' sockets take it about 200 ms.
+/// Timeout for a request to netd. Opening the sockets of 1,000 containers takes about 200 ms.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// How long a netd that was just started has until it answers.
+/// Timeout for a newly started netd to accept connections.
 const START: Duration = Duration::from_secs(5);
 
 /// A connection to netd.
@@ -25,12 +25,12 @@ pub struct Client {
     stream: UnixStream,
     path: PathBuf,
     pid: u32,
-    /// What netd has from this connection.
+    /// The tables that were sent to netd over this connection.
     told: Option<Tables>,
 }
 
 impl Client {
-    /// Connects to the netd of a run directory.
+    /// Connects to the netd socket in `run_dir`.
     pub async fn connect(run_dir: &Path) -> Result<Self, Error> {
         let path = run_dir.join(SOCKET);
         let stream = UnixStream::connect(&path).await;
@@ -40,9 +40,10 @@ impl Client {
         Ok(Self { stream, path, pid, told: None })
     }
 
-    /// Connects, and where none answers starts one with the given command, which runs [`main`](super::main). One that runs another
-    /// program, as after an upgrade, hands everything over to a new one. Its output goes where the command says; the caller places it in a
-    /// cgroup beside its own.
+    /// Connects to netd, or starts it with `command` if it is not running. `command` must run [`main`](super::main).
+    ///
+    /// If netd is running a different binary, as after an upgrade, a new netd is started to take over. `command`
+    /// determines where the output goes. The caller moves the process to a sibling cgroup.
     pub async fn connect_or_spawn(run_dir: &Path, mut command: Command) -> Result<Self, Error> {
         let before = match Self::connect(run_dir).await {
             Ok(client) if runs(client.pid, &command) => return Ok(client),
@@ -90,13 +91,13 @@ impl Client {
         }
     }
 
-    /// Process id of this netd.
+    /// Returns the process ID of netd.
     pub const fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Puts tables in the place of those before; what could not be done is in the report. Where only names have come, they alone are
-    /// told: one more container costs the same however many others there are.
+    /// Replaces netd's tables and returns a report of partial failures. If only DNS entries were added, only those are
+    /// sent, so the cost of adding a container does not depend on the number of containers.
     pub async fn set_tables(&mut self, tables: &Tables) -> Result<Report, Error> {
         let told = self.told.take();
         let request = match told.as_ref().and_then(|told| tables.names_since(told)) {
@@ -106,12 +107,13 @@ impl Client {
         self.tell(request, told).await
     }
 
-    /// Adds names and ports to the tables that this connection has told; a name that is there means the further addresses, too.
+    /// Adds DNS entries and ports to the tables already sent over this connection. An existing name gains the new
+    /// addresses.
     pub async fn add(&mut self, more: Tables) -> Result<Report, Error> {
         let told = self.told.take().ok_or_else(|| Error::NetdMessage { reason: "names before tables".into() })?;
         let dns = more.dns.beside(&told.dns);
         let request = match more.ports.is_empty() {
-            // An older netd knows this one, too.
+            // Older netd versions also support this request.
             true => Request::AddNames(Box::new(dns)),
             false => Request::AddTables(Box::new(Tables { dns, ..more })),
         };
@@ -138,17 +140,18 @@ impl Client {
         Ok(report)
     }
 
-    /// The other nodes as this one's end of the mesh knows them, each after it was asked for a sign of life.
+    /// Pings all mesh peers and returns their state.
     pub async fn peers(&mut self) -> Result<Vec<PeerState>, Error> {
         self.list(&Request::Peers).await
     }
 
-    /// The same without a word to them: whether they answer now is not known.
+    /// Returns the last known state of the mesh peers without pinging them. The result does not show whether they are
+    /// reachable now.
     pub async fn known_peers(&mut self) -> Result<Vec<PeerState>, Error> {
         self.list(&Request::KnownPeers).await
     }
 
-    /// Which packets of at most so many bytes come whole to the other nodes.
+    /// Probes the path MTU to the other nodes, up to `longest` bytes.
     pub async fn measure(&mut self, longest: u32) -> Result<Lengths, Error> {
         match self.ask(&Request::Measure { longest }).await? {
             Reply::Lengths(lengths) => Ok(lengths),
@@ -156,7 +159,7 @@ impl Client {
         }
     }
 
-    /// Has this node get another key in the mesh.
+    /// Replaces this node's WireGuard key with a new one.
     pub async fn renew_key(&mut self) -> Result<(), Error> {
         match self.ask(&Request::RenewKey).await? {
             Reply::Done => Ok(()),
@@ -171,12 +174,13 @@ impl Client {
         }
     }
 
-    /// Waits until this netd ends. It never speaks first, so anything but silence is its end.
+    /// Waits until netd exits. netd never sends unsolicited messages, so any read result means that the connection is
+    /// finished.
     pub async fn ended(mut self) {
         let _ = protocol::read::<Reply>(&mut self.stream).await;
     }
 
-    /// Ends netd: names and reserved ports go with it.
+    /// Shuts netd down, which stops DNS and releases the reserved ports.
     pub async fn shutdown(mut self) -> Result<(), Error> {
         match self.ask(&Request::Shutdown).await? {
             Reply::Done => Ok(()),
@@ -195,7 +199,8 @@ impl Client {
     }
 }
 
-/// Whether a process runs the program of a command, as far as that can be told.
+/// Returns whether process `pid` is running the same executable as `command`. Returns `true` if this cannot be
+/// determined.
 fn runs(pid: u32, command: &Command) -> bool {
     let file = |path: &Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     match (file(Path::new(&format!("/proc/{pid}/exe"))), file(Path::new(command.as_std().get_program()))) {
@@ -204,7 +209,7 @@ fn runs(pid: u32, command: &Command) -> bool {
     }
 }
 
-/// Exchanges versions; returns netd's process id.
+/// Exchanges protocol versions with netd and returns its process ID.
 pub(super) async fn greet(stream: &mut UnixStream) -> Result<u32, Error> {
     protocol::write(stream, &Request::Hello { version: VERSION }).await?;
     match protocol::read(stream).await? {

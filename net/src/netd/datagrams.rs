@@ -1,6 +1,7 @@
-//! Datagrams to published ports that the packet filter cannot lead to a container: what [`super::relay`] does for connections.
+//! Userland proxy for UDP traffic to published ports that nftables cannot forward to a container. [`super::relay`] is
+//! the TCP counterpart.
 //!
-//! Each client has a socket of its own towards a container, as long as the kernel would remember a flow of theirs.
+//! Each client gets a separate socket to the container, which stays open as long as conntrack would track the flow.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -18,21 +19,22 @@ use tokio::task::JoinSet;
 
 use super::relay::{Backends, Places};
 
-/// How long a flow is remembered that nobody has answered, or that was a question and its answer: `nf_conntrack_udp_timeout`, as Linux
-/// has it.
+/// Idle timeout for a flow that is unanswered or was a single request and response. Matches the Linux default of
+/// `nf_conntrack_udp_timeout`.
 const BRIEF: Duration = Duration::from_secs(30);
-/// And one that was answered and went on: `nf_conntrack_udp_timeout_stream`.
+/// Idle timeout for a flow that was answered and has continued. Matches `nf_conntrack_udp_timeout_stream`.
 const LASTING: Duration = Duration::from_secs(120);
-/// It has gone on if something comes so long after its beginning.
+/// Age from which further traffic makes an answered flow count as a stream.
 const BEGINNING: Duration = Duration::from_secs(2);
-/// A client's datagrams that wait to be sent on; more are lost, as in any queue.
+/// Maximum number of datagrams queued for one flow. Further datagrams are dropped.
 const QUEUE: usize = 64;
-/// Bytes that may be queued for all flows of one port.
+/// Maximum number of bytes queued for all flows of one port.
 const QUEUED_BYTES: usize = 8 << 20;
-/// Bytes of the longest datagram.
+/// Maximum size of a datagram in bytes.
 const LONGEST: usize = 65_535;
 
-/// A client, and the address of this host that it has asked, which alone it takes answers from.
+/// A client address and the host address that it sent to. Replies must come from that host address, or the client
+/// ignores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
     client: SocketAddrV6,
@@ -42,7 +44,7 @@ struct Flow {
 /// A queued datagram, with its share of [`QUEUED_BYTES`].
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
-/// Serves on a reserved IPv6 socket. All flows end with this.
+/// Proxies the datagrams that arrive on a reserved IPv6 socket. Dropping the future closes all flows.
 pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut places: Places) {
     let socket = Arc::new(socket);
     let mut flows: BTreeMap<Flow, mpsc::Sender<Queued>> = BTreeMap::new();
@@ -84,12 +86,12 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
     }
 }
 
-/// How long a flow of this age may be silent.
+/// Returns the idle timeout for a flow of the given age.
 fn patience(is_answered: bool, age: Duration) -> Duration {
     if is_answered && age >= BEGINNING { LASTING } else { BRIEF }
 }
 
-/// Sends a client's datagrams on, and the answers back, until both are silent or the container refuses.
+/// Forwards a client's datagrams to the backend and the replies back, until the flow is idle or the backend refuses it.
 async fn carry(
     socket: &UdpSocket,
     flow: Flow,
@@ -119,7 +121,7 @@ async fn carry(
 }
 
 async fn receive(socket: &UdpSocket) -> io::Result<(Flow, Vec<u8>)> {
-    // Most ports are silent: there is memory only for what comes.
+    // Most ports are idle, so the buffer is allocated only when a datagram arrives.
     let take = || {
         let mut buffer = vec![0; LONGEST];
         let mut space = nix::cmsg_space!(libc::in6_pktinfo);
@@ -138,7 +140,7 @@ async fn receive(socket: &UdpSocket) -> io::Result<(Flow, Vec<u8>)> {
 }
 
 async fn answer(socket: &UdpSocket, flow: Flow, datagram: &[u8]) -> io::Result<()> {
-    // Addresses of a link alone are known by its device, too.
+    // A link-local address also needs the interface index.
     let info = libc::in6_pktinfo {
         ipi6_addr: libc::in6_addr { s6_addr: flow.asked.octets() },
         ipi6_ifindex: flow.client.scope_id(),

@@ -1,5 +1,5 @@
-//! What this node's end of the mesh must know when its process begins anew before the next boot: its private key, and where nodes were
-//! heard of that say that they are elsewhere. It lies where the secrets of containers lie: in memory, on no disk.
+//! Mesh state that survives a netd restart but not a reboot: the WireGuard private key and the observed endpoints of
+//! peers behind NAT. It is stored with the container secrets, on a tmpfs and never on disk.
 
 use std::fs;
 use std::io::Write;
@@ -14,42 +14,43 @@ use super::protocol::Secret;
 use crate::Error;
 use crate::mesh::{Elsewhere, draw};
 
-/// The file, within the run directory.
+/// Path of the state file, relative to the run directory.
 const FILE: &str = "secrets/mesh";
-/// Version of what it holds.
+/// Version of the file format.
 const VERSION: u32 = 1;
-/// Seconds that do not count: times are rounded, and a leap second may have passed.
+/// Backward clock movement in seconds that is tolerated, to allow for rounding and a leap second.
 const SLACK: i64 = 2;
-/// The same while an end of the mesh runs: it begins the next session two minutes after the last one.
+/// Backward clock movement in seconds that is tolerated while the mesh is running. A running mesh starts its next
+/// handshake two minutes after the last one.
 const SLACK_RUNNING: i64 = 60;
 
-/// What is known.
+/// The contents of the state file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Known {
     version: u32,
-    /// Whose key it is.
+    /// The node that the key belongs to.
     node: Option<NodeId>,
     secret: Secret,
-    /// By how many seconds the wall clock was ahead of the time since the boot, at most.
+    /// The largest observed offset of the wall clock from the uptime, in seconds.
     clock: i64,
     elsewhere: Elsewhere,
 }
 
-/// The last of it, and the file that has it too.
+/// The latest mesh state, and the file in which it is persisted.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     path: Option<PathBuf>,
     known: Option<Known>,
-    /// How many seconds after the boot the clock was first found behind the known one.
+    /// The uptime in seconds at which the clock offset was first found to be below the recorded one.
     behind_since: Option<i64>,
 }
 
-/// Seconds since the boot.
+/// Returns the number of seconds since boot.
 fn uptime() -> i64 {
     clock_gettime(ClockId::Boottime).tv_sec
 }
 
-/// By how many seconds the wall clock is ahead of the time since the boot.
+/// Returns the offset of the wall clock from the uptime, in seconds.
 fn clock() -> i64 {
     clock_gettime(ClockId::Realtime).tv_sec - uptime()
 }
@@ -72,15 +73,19 @@ fn write(path: &Path, known: &Known) -> std::io::Result<()> {
 }
 
 impl Kept {
-    /// What an earlier process has left in this run directory. Without a file system in memory there it is kept by this process alone.
+    /// Loads the state that an earlier netd left in `run_dir`. If the file's directory is not on a tmpfs, the state is
+    /// kept only in this process.
     pub(super) fn open(run_dir: &Path) -> Self {
         let path = run_dir.join(FILE);
         let path = path.parent().is_some_and(is_in_memory).then_some(path);
         Self { known: path.as_deref().and_then(read), path, behind_since: None }
     }
 
-    /// The private key, if there is one, and where nodes are. It is another key than before if this is another node, or if the clock was
-    /// set back: peers take no beginning of a session from before the last one. An end that runs and goes on begins none so soon.
+    /// Returns the stored private key, if any, and the observed peer endpoints.
+    ///
+    /// Generates a new key if the node ID has changed or the clock was set back, because peers reject a handshake that
+    /// is older than the previous one. A running mesh tolerates a larger step, because its next handshake is not
+    /// immediate.
     pub(super) fn past(
         &mut self,
         node: Option<NodeId>,
@@ -94,12 +99,12 @@ impl Kept {
         Ok((self.known.as_ref().map(|known| known.secret.0), self.elsewhere()))
     }
 
-    /// Where nodes were heard of.
+    /// Returns the stored observed endpoints of peers behind NAT.
     pub(super) fn elsewhere(&self) -> Elsewhere {
         self.known.as_ref().map(|known| known.elsewhere.clone()).unwrap_or_default()
     }
 
-    /// Has another key from now on, if there was one.
+    /// Replaces the private key with a new one, if a key is stored.
     pub(super) fn renew(&mut self) -> Result<(), Error> {
         if let Some(known) = &mut self.known {
             (known.secret, known.clock) = (Secret(draw()?), clock());
@@ -108,7 +113,8 @@ impl Kept {
         Ok(())
     }
 
-    /// By how many seconds the clock was ahead at most. One that was set back counts as it is once it is later than it ever was.
+    /// Returns the clock offset to record, which is normally the largest one seen. After the clock was set back, the
+    /// lower offset is accepted once the wall clock has passed its previous maximum.
     fn most_ahead(&mut self, clock: i64, uptime: i64) -> i64 {
         let known = self.known.as_ref().map_or(clock, |known| known.clock);
         let behind = known.saturating_sub(clock);
@@ -123,7 +129,7 @@ impl Kept {
         clock
     }
 
-    /// Notes what is so now.
+    /// Records the current state, and writes the file if the state has changed.
     pub(super) fn keep(&mut self, node: Option<NodeId>, secret: [u8; 32], elsewhere: Elsewhere) {
         let clock = self.most_ahead(clock(), uptime());
         let now = Known { version: VERSION, node, secret: Secret(secret), clock, elsewhere };
@@ -136,7 +142,7 @@ impl Kept {
         self.known = Some(now);
     }
 
-    /// Forgets all of it: there is no mesh any more.
+    /// Deletes the state and its file. Called when the node no longer has a mesh.
     pub(super) fn forget(&mut self) {
         if self.known.take().is_some() {
             self.path.iter().for_each(|path| drop(fs::remove_file(path)));

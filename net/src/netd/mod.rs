@@ -1,11 +1,12 @@
-//! `orca netd`: the process that outlives daemons and keeps names and published ports served.
+//! `orca netd`: the process that keeps DNS and published ports working across daemon restarts.
 //!
-//! It takes whole tables from the agent over `RUN_DIR/netd.sock`, and then names that have come since, holds each container's
-//! name-server sockets and the sockets that reserve published ports, and keeps serving the last tables while no daemon runs.
-//! A new program takes everything over from the old one with `--takeover`, without a question lost.
+//! The agent sends complete tables, and then incremental additions, over `RUN_DIR/netd.sock`. netd holds each
+//! container's DNS sockets and the sockets that reserve published ports. It keeps serving the last tables while no
+//! daemon is running. With `--takeover`, a new netd receives all state from the old one without losing a DNS query.
 //!
-//! - [`protocol`]: the messages; [`Client`]: the agent's side;
-//! - [`main`]: the process.
+//! - [`protocol`]: the messages.
+//! - [`Client`]: the agent's client.
+//! - [`main`]: the entry point of the process.
 
 mod client;
 mod datagrams;
@@ -42,28 +43,28 @@ use protocol::{Reply, Request, VERSION};
 use relay::Room;
 use state::State;
 
-/// Name of the socket within the run directory.
+/// File name of netd's Unix socket in the run directory.
 pub const SOCKET: &str = "netd.sock";
 
-/// How long connections that a predecessor relays may go on after it has handed everything over.
+/// How long netd keeps proxying existing connections after it has handed over to a successor.
 const DRAIN: Duration = Duration::from_secs(3600);
 
-/// Packets that are tried where the longest does not come through: what the mesh leaves of 1500 bytes, PPPoE's 1492, some clouds' 1460
-/// and VPNs' 1400, and of the least that all jumbo frames have room for.
+/// Packet sizes in bytes to probe if the largest size does not get through. They are the mesh MTUs for the smallest
+/// common jumbo frames, Ethernet (1500), PPPoE (1492), some clouds (1460) and VPNs (1400).
 const LENGTHS: [u16; 5] = [8_000, 1_420, 1_412, 1_380, 1_320];
-/// How often packets are sent that nobody says have come, and how long one has for it.
+/// Number of attempts for unacknowledged MTU probes, and the timeout for each attempt.
 const TRIES: usize = 5;
 const ANSWER: Duration = Duration::from_millis(300);
 
-/// How often it is looked whether containers' questions still come.
+/// Interval between checks that each container's DNS redirect is still in place.
 const AUDIT: Duration = Duration::from_secs(30);
 
-/// Clients at once: one daemon, a successor, some that just left.
+/// Maximum number of concurrent clients. It allows for one daemon, a successor and some connections that are closing.
 const MAX_CLIENTS: usize = 16;
 
-/// Runs netd until it is told to end. Arguments: `--run-dir DIR [--takeover]`.
+/// Runs netd until it is asked to shut down. Arguments: `--run-dir DIR [--takeover]`.
 ///
-/// Must be called in a process of its own, in the host's network namespace.
+/// Must be called in a dedicated process, in the host's network namespace.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let (run_dir, takeover) = match parse(arguments) {
         Ok(parsed) => parsed,
@@ -72,7 +73,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(125);
         }
     };
-    // A session of its own: what ends the daemon's terminal or group does not end this. It fails for a leader, who has one.
+    // Start a new session, so that signals to the daemon's terminal or process group do not reach netd. This fails
+    // harmlessly for a session leader.
     let _ = nix::unistd::setsid();
     ports::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -124,10 +126,10 @@ async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
     }
     let listener = listen(&path)?;
     if let Some(mut stream) = predecessor.take() {
-        // Everything is held and the socket's name is ours: the old one may go.
+        // This process now has all descriptors and owns the socket path, so the previous netd can stop.
         protocol::write(&mut stream, &Request::TakeOver).await?;
         protocol::read::<Reply>(&mut stream).await?;
-        // Its threads have ended: what comes for the mesh is ours.
+        // The mesh threads of the previous netd have stopped, so this process can take over the mesh.
         state.take_mesh();
         predecessor = Some(stream);
     }
@@ -148,7 +150,7 @@ async fn take_over(mut stream: UnixStream, run_dir: &Path) -> Result<(State, Uni
     Ok((State::adopt(*handover, descriptors, Kept::open(run_dir))?, stream))
 }
 
-/// Binds under another name and renames, so that clients find the old socket or the new, always one that answers.
+/// Binds the socket under a temporary name and renames it into place, so that clients always find a listening socket.
 fn listen(path: &Path) -> Result<UnixListener, Error> {
     let failed = |source| Error::NetdUnreachable { step: "bind the socket of", path: path.into(), source };
     let fresh = path.with_extension(format!("sock.{}", std::process::id()));
@@ -161,16 +163,16 @@ fn listen(path: &Path) -> Result<UnixListener, Error> {
 struct Netd {
     state: Mutex<State>,
     ended: Notify,
-    /// One that may still relay connections.
+    /// The connection to the previous netd, which may still be proxying connections.
     predecessor: Mutex<Option<UnixStream>>,
-    /// Who has taken over, and what is still under way then.
+    /// The connection to the netd that took over, and the limit that tracks the proxied connections still open.
     successor: Mutex<Option<(UnixStream, Room)>>,
 }
 
 async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStream>) -> Result<(), Error> {
     let failed = |source| Error::Socket { step: "watch signals beside", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    // Ctrl-C and a closed terminal are for the daemon; only SIGTERM is for this process.
+    // Ignore SIGINT and SIGHUP, which are meant for the daemon. Only SIGTERM stops netd.
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
     let netd = Rc::new(Netd {
@@ -205,7 +207,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
             }
         }
     }
-    // The daemon is to find the successor.
+    // Disconnect all clients, so that the daemon reconnects to the successor.
     drop((listener, conversations));
     tokio::select! {
         () = netd.drain() => {}
@@ -215,13 +217,13 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
 }
 
 impl Netd {
-    /// Looks now and then whether containers still lead their questions here, and serves those anew that do not.
+    /// Periodically checks each container's DNS redirect, and restarts DNS for containers that have lost it.
     async fn watch_names(&self) {
         loop {
             tokio::time::sleep(AUDIT).await;
             let askers = self.state.lock().await.askers();
             let is_cut_off = |(_, netns): &(ContainerId, PathBuf)| dns::is_led(netns).is_ok_and(|is_led| !is_led);
-            // Each takes a thread inside its namespace; names are answered meanwhile.
+            // Each check needs a thread inside the container's namespace. DNS keeps being served in the meantime.
             let look = move || askers.into_iter().filter(is_cut_off).collect::<Vec<_>>();
             let cut_off = tokio::task::spawn_blocking(look).await.unwrap_or_default();
             self.state.lock().await.reopen(cut_off);
@@ -276,7 +278,8 @@ impl Netd {
         Ok(())
     }
 
-    /// All peers of the mesh, once each has answered or has had time enough. Nothing waits for this but who asks.
+    /// Pings all mesh peers and returns their state once all have responded or the timeout has expired. Other clients
+    /// are not blocked in the meantime.
     async fn peers(&self) -> Vec<PeerState> {
         let begun = tokio::time::Instant::now();
         let patience = self.state.lock().await.mesh().map(End::greet).unwrap_or_default();
@@ -289,14 +292,14 @@ impl Netd {
         }
     }
 
-    /// Finds out which packets of at most so many bytes come whole to the other nodes: these say so. Longer ones are sent before shorter
-    /// ones, so that whoever has heard of a shorter one alone has lost the longer one.
+    /// Probes the path MTU to the other nodes, up to `longest` bytes. Peers acknowledge each probe that they receive.
+    /// Larger probes are sent first, so an acknowledgement of only a smaller one means that the larger one was lost.
     async fn measure(&self, longest: u32) -> Lengths {
         let least = LEAST_MTU as u16;
         let longest = u16::try_from(longest).unwrap_or(u16::MAX).max(least);
         let between = LENGTHS.into_iter().filter(|length| (least + 1..longest).contains(length));
         let all: Vec<u16> = [longest].into_iter().chain(between).chain([least]).collect();
-        // Most ways take the longest.
+        // Most paths support the largest size.
         let first = [longest, least];
         let came = async || self.state.lock().await.mesh().map(End::came).unwrap_or_default();
         'tries: for attempt in 0..TRIES {
@@ -317,7 +320,8 @@ impl Netd {
         Lengths { longest: heard.min().map(u32::from), silent: came.iter().filter(|length| **length == 0).count() }
     }
 
-    /// The lock is held until the successor confirms, so that no tables change under the handover.
+    /// Hands all state over to a successor. The state stays locked until the successor confirms, so the tables cannot
+    /// change during the handover.
     async fn hand_over(&self, mut stream: UnixStream) -> Result<(), Error> {
         let mut state = self.state.lock().await;
         let (handover, descriptors) = state.handover();
@@ -335,7 +339,8 @@ impl Netd {
         Ok(())
     }
 
-    /// Lets connections end that are relayed still, unless the successor is told to end, and with it everything of the node.
+    /// Waits for the remaining proxied connections to close. Returns early after the drain timeout, or if the successor
+    /// forwards a shutdown request.
     async fn drain(&self) {
         let Some((mut successor, room)) = self.successor.lock().await.take() else { return };
         let told = async {
@@ -344,7 +349,7 @@ impl Netd {
                     return self.end_predecessor().await;
                 }
             }
-            // It was killed; another one takes its place.
+            // The successor was killed and will be replaced, so keep draining.
             std::future::pending().await
         };
         tokio::select! {
@@ -354,7 +359,7 @@ impl Netd {
         }
     }
 
-    /// Ends a predecessor that still relays connections; most have ended long since.
+    /// Shuts down the previous netd in case it is still proxying connections. Usually it has already exited.
     async fn end_predecessor(&self) {
         if let Some(stream) = self.predecessor.lock().await.as_mut() {
             let _ = protocol::write(stream, &Request::Shutdown).await;

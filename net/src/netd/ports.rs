@@ -1,7 +1,8 @@
-//! Reserved ports: sockets that are bound so that nobody else takes the port, and that serve nothing.
+//! Reserves published ports by binding sockets to them, so that no other process can use them.
 //!
-//! nftables translates what comes to a published port before it gets to a socket, and reserves nothing by itself. A TCP
-//! socket that does not listen answers with a reset where there is no translation; on IPv6 it may serve ([`super::relay`]).
+//! nftables translates packets for a published port before they reach a socket, but it does not reserve the port. If no
+//! translation applies, the bound TCP socket is not listening, so clients get a reset. The IPv6 socket may also be used
+//! by the userland proxy ([`super::relay`]).
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,14 +18,14 @@ use nix::sys::socket::{
 use super::protocol::Reservation;
 use crate::Error;
 
-/// Binds what a reservation asks for: on all addresses, TCP has a socket for IPv6 too.
+/// Binds the sockets for a reservation. A TCP reservation on all addresses gets both an IPv4 and an IPv6 socket.
 pub(super) fn reserve(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
     let address = reservation.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let mut held = vec![bind_one(reservation, address)?];
     if reservation.host_ip.is_none() && reservation.protocol == Protocol::Tcp {
         match bind_one(reservation, IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
             Ok(socket) => held.push(socket),
-            // A host without IPv6 has nobody on ::1 either.
+            // A host without IPv6 has no clients on ::1 either.
             Err(error) if is_no_family(&error) => {}
             Err(error) => return Err(error),
         }
@@ -34,8 +35,8 @@ pub(super) fn reserve(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
 
 fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error> {
     let Reservation { protocol, port, .. } = reservation;
-    // First without address reuse, so that two that reserve see each other. Then with it, which only gets past remains
-    // of ended connections: a listener, and a reservation, still refuse.
+    // Try without `SO_REUSEADDR` first, so that two reservations conflict. The retry with it only gets past leftovers
+    // of closed connections. It still fails for a listener or another reservation.
     let bound = match try_bind(protocol, address, port, false) {
         Err(Errno::EADDRINUSE) if protocol == Protocol::Tcp => try_bind(protocol, address, port, true),
         other => other,
@@ -47,29 +48,30 @@ fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error>
     })
 }
 
-/// Whether the host has no addresses of that family.
+/// Returns whether a bind failed because the host does not support the address family or lacks the address.
 pub(super) fn is_no_family(error: &Error) -> bool {
     let Error::PortBind { source, .. } = error else { return false };
     matches!(source.raw_os_error(), Some(libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL))
 }
 
-/// How many files this process may have open.
+/// Returns this process's limit on open files.
 pub(super) fn limit() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Lets this process have as many files open as it may; what it would start has the same.
+/// Raises the soft limit on open files to the hard limit. Child processes would inherit it.
 pub(super) fn raise_limit() {
     let resource = rustix::process::Resource::Nofile;
     let limit = rustix::process::getrlimit(resource);
-    // Below its bound every process may set it.
+    // Any process may raise its soft limit up to the hard limit.
     let _ = rustix::process::setrlimit(resource, rustix::process::Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Whether a port of an address is free for a moment.
+/// Checks that `address` can be bound right now, by binding and closing a socket.
 ///
 /// # Errors
-/// Why it cannot be had; a kernel without the protocol says [`std::io::ErrorKind::Unsupported`], or nothing better.
+/// Returns the bind error, or [`std::io::ErrorKind::Unsupported`] if the kernel reports that it does not support the
+/// protocol.
 pub fn can_bind(protocol: Protocol, address: SocketAddr) -> std::io::Result<()> {
     match try_bind(protocol, address.ip(), address.port(), false) {
         Ok(_) => Ok(()),
@@ -94,7 +96,7 @@ fn try_bind(protocol: Protocol, address: IpAddr, port: u16, reuse: bool) -> Resu
     Ok(fd)
 }
 
-/// " by PROGRAM (pid N)" for who holds a port, as far as /proc tells.
+/// Returns `" by PROGRAM (pid N)"` for the process that uses a port, or an empty string if `/proc` does not show it.
 fn owner(protocol: Protocol, port: u16) -> String {
     let inodes: Vec<String> = ["", "6"]
         .into_iter()
@@ -120,8 +122,8 @@ fn holds(process: &Path, sockets: &[String]) -> bool {
     targets.any(|target| target.to_str().is_some_and(|target| sockets.iter().any(|socket| socket == target)))
 }
 
-/// Inodes of the sockets bound to a port, from the text of /proc/net/tcp and its like (proc_net_tcp in the kernel's
-/// documentation): the second column is the local address, the tenth the inode.
+/// Returns the inodes of the sockets bound to `port`, from the contents of `/proc/net/tcp` or a similar file. The
+/// second column is the local address and the tenth is the inode (see `proc_net_tcp` in the kernel documentation).
 fn inodes(table: &str, port: u16) -> Vec<String> {
     let inode = |line: &str| {
         let columns: Vec<&str> = line.split_whitespace().collect();
@@ -152,7 +154,7 @@ mod tests {
     #[test]
     fn two_reservations_exclude_each_other_and_listeners() {
         for protocol in [Protocol::Tcp, Protocol::Udp] {
-            // Whatever else runs on this machine may take a port between two looks at it.
+            // Another process on this machine may take the port between probing and reserving it.
             let free = || {
                 let probe = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
                 probe.local_addr().unwrap().port()

@@ -1,7 +1,7 @@
-//! The messages between the agent and netd.
+//! The protocol between the agent and netd.
 //!
-//! A frame is a length (four bytes, big endian, at most [`MAX_FRAME`]) and that much JSON. The first frame of each side
-//! says its version. Golden files hold every message of every version.
+//! A frame is a 4-byte big-endian length (at most [`MAX_FRAME`]) followed by that many bytes of JSON. Each side sends
+//! its version in the first frame. Golden files cover every message of every version.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,56 +16,54 @@ use crate::peers::{Lengths, Mesh, PeerState};
 use crate::plan::{Family, NodePlan, PortPlan};
 use crate::resolve;
 
-/// Version of these messages.
+/// The netd protocol version.
 pub const VERSION: u32 = 1;
-/// Bytes of the longest frame: a hundred thousand names are about ten million bytes.
+/// Maximum size of a frame in bytes. 100,000 DNS names take about 10 MB.
 pub const MAX_FRAME: usize = 64 << 20;
 
-/// Everything that netd holds.
+/// The complete configuration that netd serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
-    /// Names, and who may ask.
+    /// The DNS zones and the containers that may query them.
     pub dns: resolve::Tables,
-    /// Ports to keep others from taking.
+    /// The published ports to reserve.
     pub ports: Vec<Reservation>,
-    /// Those of them whose IPv6 socket serves, since the packet filter cannot.
+    /// The reserved TCP ports whose IPv6 socket is proxied in userspace, because nftables cannot forward the traffic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relayed: Vec<Relayed>,
-    /// The same for datagrams.
+    /// The reserved UDP ports whose IPv6 socket is proxied in userspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub datagrams: Vec<Relayed>,
-    /// The network between nodes.
+    /// The configuration of the WireGuard mesh, if the node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Mesh>,
 }
 
-/// A reserved port whose IPv6 socket leads to containers.
+/// A reserved port whose IPv6 socket is proxied to containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relayed {
-    /// Which port.
     pub reservation: Reservation,
-    /// Where its connections or datagrams go.
+    /// The addresses to which connections or datagrams are forwarded.
     pub backends: Vec<SocketAddr>,
 }
 
-/// A port to keep others from taking.
+/// A host port that netd binds so that no other process can use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reservation {
-    /// tcp or udp.
     pub protocol: Protocol,
-    /// The port.
     pub port: u16,
-    /// Only on this address; `None`: on all.
+    /// The host address to bind, or `None` for all addresses.
     pub host_ip: Option<std::net::IpAddr>,
 }
 
 impl Reservation {
-    /// The one of the same port on all addresses.
+    /// Returns the reservation of the same port on all addresses.
     pub(super) fn of_all(self) -> Self {
         Self { host_ip: None, ..self }
     }
 
-    /// The one whose IPv6 socket serves: with all addresses, only connections have both sockets in one reservation.
+    /// Returns the reservation that holds the IPv6 socket of a port. For a port on all addresses, TCP has both sockets
+    /// in one reservation, while other protocols need a separate one.
     fn on_ipv6(port: &PortPlan) -> Self {
         let own = port.protocol != Protocol::Tcp && port.host_ip.is_none();
         Self { host_ip: if own { Some(Family::V6.unspecified()) } else { port.host_ip }, ..port.into() }
@@ -80,7 +78,7 @@ impl From<&PortPlan> for Reservation {
 }
 
 impl Tables {
-    /// Names, and the ports that a plan publishes.
+    /// Builds the tables from the DNS entries and from the published ports and mesh of `plan`.
     pub fn new(dns: resolve::Tables, plan: &NodePlan) -> Self {
         let mut ports: Vec<Reservation> = plan.ports.iter().map(Reservation::from).collect();
         let answers_on_both = |port: &&PortPlan| match port.protocol {
@@ -97,7 +95,7 @@ impl Tables {
         Self { dns, ports, relayed: served(Protocol::Tcp), datagrams: served(Protocol::Udp), mesh }
     }
 
-    /// Takes in further names and ports; the mesh stays as it is.
+    /// Adds DNS entries and ports. The mesh configuration is not changed.
     pub(super) fn extend(&mut self, Self { dns, ports, relayed, datagrams, mesh: _ }: Self) {
         self.dns.extend(dns);
         self.ports.extend(ports);
@@ -105,7 +103,7 @@ impl Tables {
         self.datagrams.extend(datagrams);
     }
 
-    /// The names that have come since other tables, if that is all that has changed.
+    /// Returns the DNS entries added since `before`, or `None` if anything else has changed.
     pub(super) fn names_since(&self, before: &Self) -> Option<resolve::Tables> {
         let Self { dns, ports, relayed, datagrams, mesh } = self;
         let is_same =
@@ -119,7 +117,7 @@ fn relayed(plan: &NodePlan, port: &PortPlan) -> Option<Relayed> {
     let is_away =
         |backend: &SocketAddr| plan.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(&backend.ip()));
     let backends = if port.host_ip.is_none() && !four.is_empty() && port.backends.iter().any(is_away) {
-        // What this process sends to another node is led there by the port itself.
+        // Connect to the published port on IPv4 loopback, so that the routing mesh forwards the traffic to other nodes.
         vec![SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, port.published))]
     } else if six.is_empty() {
         four
@@ -130,145 +128,146 @@ fn relayed(plan: &NodePlan, port: &PortPlan) -> Option<Relayed> {
     serves.then(|| Relayed { reservation: Reservation::on_ipv6(port), backends })
 }
 
-/// From a client to netd.
+/// A request from a client to netd.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// First of all.
+    /// Starts a connection. Must be the first request.
     Hello {
         /// The client's [`VERSION`].
         version: u32,
     },
-    /// Puts these in the place of the tables before.
+    /// Replaces all tables.
     SetTables(Box<Tables>),
-    /// Adds these names and askers to those before, in the place of what has their keys. One of the release before ends the conversation.
+    /// Adds DNS names and clients, replacing entries with the same keys. An older netd closes the connection on this
+    /// request.
     AddNames(Box<resolve::Tables>),
-    /// The same, with ports that are not among those before. One of the release before ends the conversation.
+    /// Adds DNS entries like `AddNames`, and also new ports. An older netd closes the connection on this request.
     AddTables(Box<Tables>),
-    /// Hands everything to a successor: answered by [`Reply::Handover`], then the descriptors; a second `TakeOver` says
-    /// that they have arrived, and netd ends.
+    /// Requests a handover to a successor. netd responds with [`Reply::Handover`] and then the descriptors. A second
+    /// `TakeOver` confirms their receipt, after which netd drains and exits.
     TakeOver,
-    /// Ends netd.
+    /// Shuts netd down.
     Shutdown,
-    /// Asks all peers of the mesh for a sign of life; answered by [`Reply::Peers`].
+    /// Pings all mesh peers. The response is [`Reply::Peers`].
     Peers,
-    /// Asks what is known of them, and nothing of them; answered so too. One of the release before ends the conversation.
+    /// Requests the last known state of the mesh peers, without pinging them. The response is [`Reply::Peers`]. An
+    /// older netd closes the connection on this request.
     KnownPeers,
-    /// Asks which packets come whole to them; answered by [`Reply::Lengths`]. One of the release before ends the conversation.
+    /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`]. An older netd closes the connection
+    /// on this request.
     Measure {
-        /// Bytes of the longest that is of interest.
+        /// The largest packet size to probe, in bytes.
         longest: u32,
     },
-    /// Has this node get another key in the mesh: another node has the one that it has. One of the release before ends the conversation.
+    /// Replaces this node's WireGuard key, because another node has the same key. An older netd closes the connection
+    /// on this request.
     RenewKey,
 }
 
-/// From netd to a client.
+/// A response from netd to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// Answer to [`Request::Hello`].
+    /// Response to [`Request::Hello`].
     Hello {
         /// netd's [`VERSION`].
         version: u32,
-        /// Its process id.
+        /// netd's process ID.
         pid: u32,
     },
-    /// Answer to [`Request::SetTables`], [`Request::AddNames`] and [`Request::AddTables`].
+    /// Response to [`Request::SetTables`], [`Request::AddNames`] and [`Request::AddTables`].
     Report(Report),
-    /// Answer to [`Request::TakeOver`].
+    /// Response to [`Request::TakeOver`].
     Handover(Box<Handover>),
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// Answer to [`Request::Peers`] and [`Request::KnownPeers`].
+    /// Response to [`Request::Peers`] and [`Request::KnownPeers`].
     Peers(Vec<PeerState>),
-    /// Answer to [`Request::Measure`].
+    /// Response to [`Request::Measure`].
     Lengths(Lengths),
 }
 
-/// What netd could not do; the rest was done.
+/// The failures and repairs from applying tables. Everything not listed as failed was applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Ports that could not be reserved.
     pub ports: Vec<PortFailure>,
-    /// Containers whose name server could not be opened.
+    /// Containers whose DNS server could not be started.
     pub containers: Vec<ContainerFailure>,
-    /// This node's end of the network between nodes, where there is to be one.
+    /// The status of the WireGuard mesh, if the tables configure one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshReport>,
-    /// What others had changed of that, and was put right, in words for the user.
+    /// User-facing messages about external changes to the mesh that were repaired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mended: Vec<String>,
-    /// The same of names, since the last report.
+    /// User-facing messages about DNS redirects that were repaired since the last report.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
 }
 
-/// How a node's end of the network between nodes stands.
+/// The status of a node's WireGuard endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MeshReport {
-    /// It works, and this node has this key in it.
+    /// The mesh is running, with this public key.
     Up(MeshKey),
-    /// It does not, in words for the user.
+    /// The mesh is not running. Contains a user-facing error message.
     Down(String),
 }
 
 /// A port that could not be reserved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortFailure {
-    /// Which.
     pub reservation: Reservation,
-    /// Why not, in words for the user.
+    /// A user-facing error message.
     pub message: String,
 }
 
-/// A container whose name server could not be opened.
+/// A container whose DNS server could not be started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerFailure {
-    /// Which.
     pub container: model::ContainerId,
-    /// Why not, in words for the user.
+    /// A user-facing error message.
     pub message: String,
 }
 
-/// What a successor gets: the tables, and what each of the descriptors that follow is.
+/// The state that netd sends to its successor: the tables, and a description of the descriptors that follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The tables in force.
+    /// The current tables.
     pub tables: Tables,
-    /// In the order of their descriptors: two for a container (datagrams, connections), one for each reserved socket.
+    /// The resources, in the order of their descriptors. A container has two descriptors (UDP, then TCP), and a port
+    /// has one per socket.
     pub held: Vec<Held>,
 }
 
-/// What descriptors belong to.
+/// A resource whose file descriptors are passed in a handover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Held {
-    /// A container's name server: two descriptors.
+    /// A container's DNS server, with two descriptors.
     Container {
-        /// Which container.
         container: model::ContainerId,
-        /// Device and inode of its network namespace.
+        /// The device and inode numbers of the container's network namespace.
         namespace: (u64, u64),
     },
-    /// A reserved port: so many descriptors.
+    /// A reserved port.
     Port {
-        /// Which port.
         reservation: Reservation,
-        /// One, or two where IPv6 has a socket of its own.
+        /// The number of descriptors: one, or two if there is a separate IPv6 socket.
         descriptors: usize,
     },
-    /// This node's end of the network between nodes: so many queues of its device, then so many sockets, then so many queues of
-    /// the device by which clients cross.
+    /// This node's WireGuard endpoint. The descriptors are the TUN queues, then the UDP sockets, then the ingress
+    /// queues.
     Mesh {
-        /// The private key.
+        /// The WireGuard private key.
         secret: Secret,
-        /// How many queues.
+        /// The number of queues of the mesh interface.
         queues: usize,
-        /// How many sockets.
+        /// The number of UDP sockets.
         sockets: usize,
-        /// How many queues by which clients cross.
+        /// The number of queues of the ingress interface.
         #[serde(default, skip_serializing_if = "is_zero")]
         ingress: usize,
     },
@@ -279,7 +278,7 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-/// A private key. It is shown to nobody but a successor.
+/// A WireGuard private key. It is sent only to a successor netd, and is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub [u8; 32]);
@@ -290,7 +289,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// A message as a frame.
+/// Encodes a message as a length-prefixed frame.
 pub fn frame<T: Serialize>(message: &T) -> Result<Vec<u8>, Error> {
     let body = serde_json::to_vec(message).map_err(|error| Error::NetdMessage { reason: error.to_string() })?;
     if body.len() > MAX_FRAME {
@@ -299,7 +298,7 @@ pub fn frame<T: Serialize>(message: &T) -> Result<Vec<u8>, Error> {
     Ok([&(body.len() as u32).to_be_bytes()[..], &body].concat())
 }
 
-/// Reads a frame; `None` when the other side has ended between two.
+/// Reads and decodes one frame. Returns `None` if the connection was closed between frames.
 pub(crate) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<T>, Error> {
     let length = match stream.read_u32().await {
         Ok(length) => length as usize,
@@ -309,7 +308,7 @@ pub(crate) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unp
     if length > MAX_FRAME {
         return Err(too_long(length));
     }
-    // Grown as bytes arrive: a length alone must not allocate 64 MiB.
+    // Grow the buffer as data arrives, so that a length prefix alone cannot allocate 64 MiB.
     let mut body = Vec::new();
     let read = stream.take(length as u64).read_to_end(&mut body).await;
     read.map_err(|error| Error::NetdMessage { reason: error.to_string() })?;
@@ -319,7 +318,7 @@ pub(crate) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unp
     serde_json::from_slice(&body).map(Some).map_err(|error| Error::NetdMessage { reason: error.to_string() })
 }
 
-/// Writes a frame.
+/// Encodes a message and writes it as one frame.
 pub(crate) async fn write<T: Serialize>(stream: &mut (impl AsyncWrite + Unpin), message: &T) -> Result<(), Error> {
     let written = stream.write_all(&frame(message)?).await;
     written.map_err(|error| Error::NetdMessage { reason: error.to_string() })

@@ -1,8 +1,9 @@
-//! Connections to published ports that the packet filter cannot lead to a container: those to ::1, from where the kernel lets
-//! nothing out, and those to other IPv6 addresses where the container has IPv4 alone. Datagrams go the same way ([`super::datagrams`]).
+//! Userland proxy for connections to published ports that nftables cannot forward to a container. These are connections
+//! to ::1, which the kernel does not route elsewhere, and connections to other IPv6 addresses when the container has
+//! only IPv4. [`super::datagrams`] is the UDP counterpart.
 //!
-//! The socket that reserves the port then listens, and connections are copied by this process. The client's address is
-//! lost on that way, as with Docker's proxy. Everything else is translated in the kernel and never comes here.
+//! The socket that reserves the port listens, and this process copies the data. The client's address is lost, as with
+//! `docker-proxy`. All other traffic is translated in the kernel and never reaches this module.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -22,16 +23,17 @@ use super::sources::{self, Sources};
 use super::{datagrams, ports};
 use crate::Error;
 
-/// The most connections and flows at once, for the whole node: each takes some 20 KiB.
+/// Maximum number of concurrent proxied connections and UDP flows per node. Each takes about 20 KiB.
 const MAX_CONNECTIONS: u64 = 16_384;
-/// One port has at most this part of them: whoever fills it leaves the others theirs.
+/// One port may use at most `1 / PORT_SHARE_DIVISOR` of the node's limit, so that a saturated port does not starve the
+/// others.
 const SHARE: usize = 4;
-/// That a port is full is told again after this.
+/// Minimum interval between warnings that a port has reached its limit.
 const AGAIN: Duration = Duration::from_secs(60);
-/// How long a container has to accept a connection.
+/// Timeout for connecting to a container.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How many more connections and flows there may be.
+/// The node-wide limit on proxied connections and UDP flows.
 #[derive(Debug, Clone)]
 pub(super) struct Room {
     free: Arc<Semaphore>,
@@ -40,21 +42,22 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// For what half of so many open files are enough, two each; names and ports need the others.
+    /// Creates a limit that uses at most half of `files` descriptors, at two per connection. The rest are left for DNS
+    /// and reserved ports.
     fn within(files: u64) -> Self {
         let size = (files / 4).clamp(SHARE as u64, MAX_CONNECTIONS) as u32;
         Self { free: Arc::new(Semaphore::new(size as usize)), size, sources: Sources::new(size as usize) }
     }
 
-    /// A port's part of it.
+    /// Creates the limit for one port, which also counts against this limit.
     fn at(&self, port: u16) -> Places {
         let own = Arc::new(Semaphore::new(self.size as usize / SHARE));
         Places { port, own, free: Arc::clone(&self.free), sources: self.sources.clone(), told: None }
     }
 
-    /// Waits until no connection is left.
+    /// Waits until all proxied connections have closed.
     pub(super) async fn emptied(&self) {
-        // It is closed by nobody.
+        // This cannot fail, because the semaphore is never closed.
         let _ = self.free.acquire_many(self.size).await;
     }
 }
@@ -65,14 +68,14 @@ impl Default for Room {
     }
 }
 
-/// How many more connections or flows one port may have.
+/// The limit on proxied connections or UDP flows for one port.
 #[derive(Debug)]
 pub(super) struct Places {
     port: u16,
     own: Arc<Semaphore>,
     free: Arc<Semaphore>,
     sources: Sources,
-    /// When it was told last that there are none.
+    /// The time of the last warning that the limit was reached.
     told: Option<Instant>,
 }
 
@@ -97,25 +100,25 @@ impl Places {
     }
 }
 
-/// Where a port leads to.
+/// The backend addresses of a proxied port.
 #[derive(Debug, Clone)]
 pub(super) struct Backends(Arc<Mutex<Vec<SocketAddr>>>);
 
 impl Backends {
-    /// Whose turn it is; `None` without any.
+    /// Returns the backend at position `round` in round-robin order, or `None` if there are no backends.
     pub(super) fn get(&self, turn: usize) -> Option<SocketAddr> {
         let backends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         backends.get(turn % backends.len().max(1)).copied()
     }
 }
 
-/// A reserved socket that serves.
+/// A running TCP or UDP proxy on a reserved socket.
 #[derive(Debug)]
 pub(super) struct Relay {
     backends: Backends,
     socket: OwnedFd,
     task: JoinHandle<()>,
-    /// It listens, and no successor serves the same socket.
+    /// Whether the socket is listening and has not been handed over to a successor.
     listens: bool,
 }
 
@@ -123,20 +126,20 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.task.abort();
         if self.listens {
-            // It stays bound, and refuses again.
+            // The socket stays bound but refuses connections again.
             let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
         }
     }
 }
 
-/// Whether a reserved socket is an IPv6 one.
+/// Returns whether `socket` is an IPv6 socket.
 pub(super) fn is_ipv6(socket: &OwnedFd) -> bool {
     nix::sys::socket::getsockname::<nix::sys::socket::SockaddrStorage>(socket.as_raw_fd())
         .is_ok_and(|address| address.as_sockaddr_in6().is_some())
 }
 
 impl Relay {
-    /// Serves on a reserved socket.
+    /// Starts proxying on a reserved socket.
     pub(super) fn start(
         reservation: Reservation,
         socket: BorrowedFd<'_>,
@@ -165,12 +168,12 @@ impl Relay {
         Ok(Self { backends, socket, task, listens })
     }
 
-    /// Leads new connections elsewhere.
+    /// Replaces the backends for new connections.
     pub(super) fn lead_to(&self, backends: Vec<SocketAddr>) {
         *self.backends.0.lock().unwrap_or_else(PoisonError::into_inner) = backends;
     }
 
-    /// Leaves the socket to a successor.
+    /// Marks the socket as handed over to a successor, so that dropping this proxy does not shut it down.
     pub(super) const fn hand_over(&mut self) {
         self.listens = false;
     }
@@ -208,12 +211,12 @@ async fn copy(mut client: TcpStream, backend: SocketAddr) -> io::Result<()> {
             return Err(error);
         }
     };
-    // A client whose machine is gone must not have its place for good.
+    // TCP keepalive releases the permit of a client whose host has disappeared.
     let _ = (client.set_nodelay(true), server.set_nodelay(true), setsockopt(&client, sockopt::KeepAlive, &true));
     tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
 }
 
-/// Ends a connection with a reset, which no client takes for an empty answer.
+/// Closes a connection with a reset, which a client cannot mistake for an empty response.
 fn refuse(client: TcpStream) {
     let _ = setsockopt(&client, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 });
 }

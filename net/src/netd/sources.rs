@@ -1,4 +1,4 @@
-//! Per-source limits on relayed connections and UDP flows, counted across all ports of the node.
+//! Per-source limits on proxied connections and UDP flows, counted across all ports of the node.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::IpSubnet;
 
-/// IPv6 prefix lengths, each with the sixteenths of the node's capacity that one such prefix may use. One client often controls a whole
-/// /64 or /48. Every share is smaller than a port's, so no source fills a port.
+/// IPv6 prefix lengths, each with the share of the node's capacity, in sixteenths, that one prefix of that length may
+/// use. One client often controls a whole /64 or /48. Every share is smaller than a port's, so no source can saturate a
+/// port.
 const SHARES: [(u8, usize); 3] = [(128, 1), (64, 2), (48, 3)];
 
 /// Counts open connections by source prefix. Only prefixes with an open connection take memory.
@@ -18,7 +19,7 @@ pub(super) struct Sources {
     capacity: usize,
 }
 
-/// One connection of a source, released on drop.
+/// A permit for one connection from a source, released on drop.
 #[derive(Debug)]
 pub(super) struct Permit {
     sources: Sources,
@@ -26,13 +27,13 @@ pub(super) struct Permit {
 }
 
 impl Sources {
-    /// Creates the limits for a node that relays at most `capacity` connections.
+    /// Creates the limits for a node that proxies at most `capacity` connections.
     pub(super) fn new(capacity: usize) -> Self {
         Self { open: Arc::default(), capacity }
     }
 
-    /// Counts a new connection, or returns `None` if the client or one of its prefixes is at its limit. All local programs share `::1`,
-    /// which has no limit of its own.
+    /// Counts a new connection, or returns `None` if the client or one of its prefixes is at its limit. `::1` is
+    /// exempt, because all local processes share it.
     pub(super) fn try_acquire(&self, client: IpAddr) -> Option<Permit> {
         let mut open = self.open();
         let mut prefixes = Vec::new();

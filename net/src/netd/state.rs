@@ -1,4 +1,4 @@
-//! What netd holds, and how it follows new tables.
+//! netd's sockets and servers, and their reconciliation with new tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,30 +23,30 @@ use crate::mesh::{End, Held};
 use crate::peers::Mesh;
 use crate::resolve;
 
-/// The sockets and tables of a node.
+/// The tables that netd serves, and the sockets, proxies and mesh created from them.
 #[derive(Debug, Default)]
 pub(super) struct State {
     tables: Arc<Tables>,
     shared: Arc<Shared>,
     servers: BTreeMap<ContainerId, Server>,
-    // Before the sockets that they serve on: they stop first.
+    // Declared before `ports`, so that the proxies are dropped before their sockets.
     relays: BTreeMap<Reservation, Relay>,
     ports: BTreeMap<Reservation, Vec<OwnedFd>>,
-    /// Some could not be had: they are tried again, and told, with every change.
+    /// Whether some ports could not be reserved. They are retried and reported on every update.
     lacks_ports: bool,
     room: Room,
-    /// Names that others had cut off, for the next report.
+    /// Messages about repaired DNS redirects, for the next report.
     mended: Vec<String>,
     mesh: Option<End>,
     kept: Kept,
-    /// A predecessor's end of the mesh, until it has let go of it.
+    /// The mesh state received from the previous netd. It is not used until that process has stopped its mesh.
     adopted: Option<(Held, Vec<OwnedFd>)>,
 }
 
 #[derive(Debug)]
 struct Server {
     namespace: (u64, u64),
-    /// Duplicates of the sockets, for a successor.
+    /// Duplicates of the UDP and TCP sockets, kept for a handover.
     sockets: [OwnedFd; 2],
     task: JoinHandle<()>,
 }
@@ -57,25 +57,27 @@ impl Drop for Server {
     }
 }
 
-/// Which namespace is bound at a path: a container that starts again has another one at the same place.
+/// Returns the device and inode numbers of the namespace mounted at `path`. A restarted container has a new namespace
+/// at the same path.
 fn namespace(path: &Path) -> Result<(u64, u64), Error> {
     let metadata = fs::metadata(path);
     let metadata = metadata.map_err(|source| Error::Netns { step: "open", path: path.into(), source })?;
     Ok((metadata.dev(), metadata.ino()))
 }
 
-/// Whose end of the mesh it is.
+/// Returns this node's ID, if the mesh configuration contains it.
 fn node_of(mesh: &Mesh) -> Option<NodeId> {
     mesh.ingress.as_ref().map(|ingress| ingress.node)
 }
 
 impl State {
-    /// Holds nothing yet; `kept` is what an earlier process has left.
+    /// Creates an empty state. `persisted` is the mesh state that an earlier netd saved.
     pub(super) fn new(kept: Kept) -> Self {
         Self { kept, ..Self::default() }
     }
 
-    /// Follows new tables: what is gone is closed, what is new is opened, and what fails is reported by itself.
+    /// Applies new tables: closes the sockets that are no longer needed and opens new ones. Each failure is reported
+    /// separately.
     pub(super) fn set_tables(&mut self, tables: Tables) -> Report {
         let moved = self.moved(&tables.dns);
         self.shared.set_tables(Arc::new(tables.dns.clone()));
@@ -89,18 +91,20 @@ impl State {
         self.follow(&moved, None)
     }
 
-    /// Those of these askers that are new, or whose namespace is at another place.
+    /// Returns the containers in `names` that are new or whose namespace path has changed.
     fn moved(&self, names: &resolve::Tables) -> BTreeSet<ContainerId> {
         let known = |container| self.tables.dns.askers.get(container).map(|known| &known.netns);
         let moved = names.askers.iter().filter(|(container, asker)| known(*container) != Some(&asker.netns));
         moved.map(|(container, _)| *container).collect()
     }
 
-    /// Opens what the tables want and is not open; `added` is what has come to them, if that is all that has changed.
+    /// Opens everything that the tables require and that is not open yet. `added` holds the new entries if the update
+    /// only added entries.
     fn follow(&mut self, moved: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
         let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
         self.shared.set_servers(host_servers());
-        // Where nothing has changed nothing is looked at: with every container all others would be. Each server is an asker's.
+        // Skip unchanged containers, or adding one container would mean checking all others. Both maps are sorted, and
+        // every server has an entry in the DNS tables.
         let mut servers = self.servers.iter().peekable();
         let is_due = |(container, _): &(&ContainerId, _)| {
             let server = servers.next_if(|(served, _)| served == container);
@@ -122,7 +126,7 @@ impl State {
                 Ok(held) => {
                     self.ports.insert(reservation, held);
                 }
-                // Where there is no IPv6, all addresses are those of IPv4.
+                // On a host without IPv6, the IPv4 socket covers all addresses.
                 Err(error) if ports::is_no_family(&error) && wanted.contains(&reservation.of_all()) => {}
                 Err(error) => report.ports.push(PortFailure { reservation, message: error.to_string() }),
             }
@@ -138,20 +142,21 @@ impl State {
         report
     }
 
-    /// The containers whose names are served, and their namespaces.
+    /// Returns the containers that have a DNS server, with the paths of their network namespaces.
     pub(super) fn askers(&self) -> Vec<(ContainerId, PathBuf)> {
         let served = self.tables.dns.askers.iter().filter(|(container, _)| self.servers.contains_key(container));
         served.map(|(container, asker)| (*container, asker.netns.clone())).collect()
     }
 
-    /// Serves those of these containers anew that are still there: their questions did not come any more.
+    /// Restarts the DNS servers of containers that lost their port 53 redirect. Skips containers that were removed in
+    /// the meantime.
     pub(super) fn reopen(&mut self, cut_off: Vec<(ContainerId, PathBuf)>) {
         for (container, netns) in cut_off {
             if self.tables.dns.askers.get(&container).is_none_or(|asker| asker.netns != netns) {
                 continue;
             }
             self.servers.remove(&container);
-            // Where it fails the next tables try it again, and tell.
+            // A failure is retried and reported on the next table update.
             if self.ensure_server(container, &netns).is_ok() {
                 let container = container.short();
                 self.mended.push(format!(
@@ -161,7 +166,7 @@ impl State {
         }
     }
 
-    /// Follows the tables before with further names and ports.
+    /// Adds DNS entries and ports to the current tables and applies them.
     pub(super) fn add(&mut self, more: Tables) -> Report {
         let moved = self.moved(&more.dns);
         self.shared.add_names(more.dns.clone());
@@ -169,7 +174,8 @@ impl State {
         self.follow(&moved, Some(&more))
     }
 
-    /// Has the mesh carried as it should be; where there is to be one, tells how it stands, and what others had changed of it.
+    /// Starts, updates or stops the mesh to match `desired`. If a mesh is configured, returns its status and messages
+    /// about repaired external changes.
     fn follow_mesh(&mut self, wanted: Option<&Mesh>) -> (Option<MeshReport>, Vec<String>) {
         if self.adopted.is_some() {
             return (None, Vec::new());
@@ -189,7 +195,7 @@ impl State {
         let is_running = self.mesh.as_ref().is_some_and(|end| end.carries(wanted));
         let (secret, elsewhere) = self.kept.past(node_of(wanted), is_running)?;
         let goes_on = |end: &End| is_running && secret.is_none_or(|secret| secret == end.secret());
-        // One that does not is gone first: it may have the port.
+        // Drop a backend that cannot be reused before opening a new one, because it may hold the UDP port.
         let (end, mended) = match self.mesh.take().filter(goes_on) {
             Some(end) => {
                 let mended = end.set_peers(wanted);
@@ -203,14 +209,14 @@ impl State {
         Ok((key, mended?))
     }
 
-    /// Keeps what the next process must know of the mesh.
+    /// Saves the mesh state that the next netd needs.
     fn keep_mesh(&mut self, wanted: &Mesh) {
         if let Some(end) = &self.mesh {
             self.kept.keep(node_of(wanted), end.secret(), end.elsewhere());
         }
     }
 
-    /// Has another key in the mesh, as another node has this one.
+    /// Replaces the WireGuard key and restarts the mesh. Called when another node has the same key.
     pub(super) fn renew_key(&mut self) -> Result<(), Error> {
         self.kept.renew()?;
         let tables = Arc::clone(&self.tables);
@@ -218,12 +224,12 @@ impl State {
         Ok(())
     }
 
-    /// This node's end of the mesh, if there is one.
+    /// Returns the mesh backend, if one is running.
     pub(super) fn mesh(&self) -> Option<&End> {
         self.mesh.as_ref()
     }
 
-    /// Goes on with the predecessor's end of the mesh, which has let go of it.
+    /// Resumes the mesh from the state of the previous netd, after that process has stopped its mesh.
     pub(super) fn take_mesh(&mut self) {
         let Some((held, descriptors)) = self.adopted.take() else { return };
         let tables = Arc::clone(&self.tables);
@@ -242,7 +248,7 @@ impl State {
         }
     }
 
-    /// Has the IPv6 socket of a reservation serve; on a host without IPv6 there is none.
+    /// Starts or updates the proxy on the IPv6 socket of a reservation. Does nothing on a host without IPv6.
     fn ensure_relay(&mut self, reservation: Reservation, backends: &[SocketAddr]) -> Result<(), Error> {
         if let Some(relay) = self.relays.get(&reservation) {
             relay.lead_to(backends.to_vec());
@@ -255,7 +261,8 @@ impl State {
         Ok(())
     }
 
-    /// Leaves what is served to a successor, which holds the same sockets. Connections that are relayed already stay.
+    /// Stops serving after a successor has received the sockets. Existing proxied connections stay open, and the
+    /// returned limit tracks them.
     pub(super) fn hand_over(&mut self) -> Room {
         self.relays.values_mut().for_each(Relay::hand_over);
         std::mem::take(self).room
@@ -285,7 +292,7 @@ impl State {
         Ok(())
     }
 
-    /// Everything, for a successor: the list, and the descriptors in its order.
+    /// Returns the complete state for a successor, and the descriptors in the order in which the state lists them.
     pub(super) fn handover(&mut self) -> (Handover, Vec<BorrowedFd<'_>>) {
         let tables = Arc::clone(&self.tables);
         tables.mesh.iter().for_each(|wanted| self.keep_mesh(wanted));
@@ -307,7 +314,7 @@ impl State {
         (Handover { tables: Tables::clone(&tables), held }, descriptors)
     }
 
-    /// Starts from what a predecessor held.
+    /// Builds the state from the handover of the previous netd.
     pub(super) fn adopt(handover: Handover, descriptors: Vec<OwnedFd>, kept: Kept) -> Result<Self, Error> {
         let mut state = Self::new(kept);
         let mut descriptors = descriptors.into_iter();
@@ -337,7 +344,7 @@ impl State {
     }
 }
 
-/// The host's own name servers, read anew with every change so that a laptop may move between networks.
+/// Returns the host's DNS servers. They are read again on every update, so that a laptop can move between networks.
 fn host_servers() -> Vec<std::net::SocketAddr> {
     fs::read_to_string("/etc/resolv.conf").map(|text| dns::parse_resolv_conf(&text)).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Descriptors from one netd to the next (unix(7), `SCM_RIGHTS`).
+//! Passes file descriptors from one netd to the next (unix(7), `SCM_RIGHTS`).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use super::protocol::{Handover, Held};
 use crate::Error;
 
-/// Descriptors in one message; the kernel takes 253.
+/// Number of descriptors per message. The kernel allows at most 253.
 const CHUNK: usize = 200;
 
 fn failed(step: &'static str) -> impl Fn(io::Error) -> Error {
@@ -59,7 +59,7 @@ fn receive_some(stream: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     let mut received = Vec::new();
     for control in message.cmsgs()? {
         if let ControlMessageOwned::ScmRights(raw) = control {
-            // SAFETY: the kernel has just made these descriptors for this process, and nothing else knows them.
+            // SAFETY: the kernel has just created these descriptors for this process, so they have no other owner.
             received.extend(raw.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
     }

@@ -1,4 +1,4 @@
-//! The pair of devices by which packets come in again that the host's own rules have let pass.
+//! The veth pair that re-injects packets after the host firewall has accepted them.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -11,13 +11,13 @@ use super::{netns, sysctl_if_present};
 use crate::Error;
 use crate::plan::{Family, NodeKey};
 
-/// Makes the pair, or finds it there, and sets it up; whether it was made.
+/// Creates the re-injection veth pair if it does not exist, and configures it. Returns whether it was created.
 pub fn ensure_asking(key: &NodeKey) -> Result<bool, Error> {
     let socket = Netlink::route()?;
     let (near, far) = (key.asks(), key.asked());
     let is_new = link::find(&socket, &near)?.is_none();
     if is_new {
-        // Both ends stay here.
+        // Both ends stay in this namespace.
         let own = netns::open(Path::new("/proc/thread-self/ns/net"))?;
         let mac = Some(LINK);
         let mut batch = Batch::default();
@@ -31,12 +31,13 @@ pub fn ensure_asking(key: &NodeKey) -> Result<bool, Error> {
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if six { "0" } else { "1" })?;
         let mut batch = Batch::default();
         link::set_alias(&mut batch, found.index, &key.alias());
-        // Without `route_localnet`: these devices carry only packets from outside.
+        // Omit `route_localnet`, because these interfaces carry only external packets.
         link::configure(&mut batch, found.index, &HOST_SIDE[..2]);
         link::set_up(&mut batch, found.index);
         socket.execute(&batch, &[])?;
     }
-    // A copy that the host reroutes arrives on `lo` with the client's address, which strict source validation would drop.
+    // A copy that the host reroutes arrives on `lo` with the client's address, which strict source validation would
+    // drop.
     let mode = |device| std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{device}/rp_filter"));
     if ["all", "lo"].into_iter().any(|device| mode(device).is_ok_and(|mode| mode.trim() == "1")) {
         sysctl_if_present("net/ipv4/conf/lo/rp_filter", "2")?;
@@ -49,7 +50,8 @@ pub fn ensure_asking(key: &NodeKey) -> Result<bool, Error> {
         let [to, next_hop] = family.back();
         let mut batch = Batch::default();
         link::add_neighbour(&mut batch, near.index, next_hop, LINK);
-        // Another daemon on this kernel has the same, by its own device.
+        // Another daemon on the same kernel has the same route through its own interface, so each uses a different
+        // metric.
         let (via, metric) = (Some(next_hop), key.rule_priority());
         link::add_route(&mut batch, &Route { via, metric, ..Route::to(link::host_subnet(to)?, near.index) });
         socket.execute(&batch, &[])?;
@@ -57,5 +59,5 @@ pub fn ensure_asking(key: &NodeKey) -> Result<bool, Error> {
     Ok(is_new)
 }
 
-/// The link address of the far end.
+/// The MAC address of the receiving end of the veth pair.
 const LINK: [u8; 6] = [2, 0x6f, 0x72, 0x63, 0x61, 1];

@@ -1,4 +1,4 @@
-//! A container's attachment: its veth pair, addresses and routes.
+//! Attaches a container to a network by creating its veth pair, addresses and routes.
 
 use std::fs::File;
 
@@ -12,28 +12,32 @@ use super::{netns, sysctl_if_present};
 use crate::Error;
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
 
-/// IPv4 parameters of the host's side (`linux/ip.h`): no redirects (6), since containers of one network do meet by way
-/// of the host; loose source validation (8), since strict checks are the table's; 127.0.0.1 as source (26).
+/// IPv4 settings for the host side of a veth pair, by their numbers in `linux/ip.h`:
+/// - 6: send no ICMP redirects, because traffic between containers of one network is meant to pass through the host.
+/// - 8: loose reverse-path filtering, because nftables does the strict check.
+/// - 26: `route_localnet`, which allows 127.0.0.1 as a source.
 pub(super) const HOST_SIDE: [(u16, u32); 3] = [(6, 0), (RP_FILTER, 2), (26, 1)];
-/// Validation of sources (`rp_filter`), by its number there.
+/// The number of the `rp_filter` setting in `linux/ip.h`.
 const RP_FILTER: u16 = 8;
 
-/// A container's devices have routing tables of their own, by their numbers from this one on.
+/// Base ID of the per-interface routing tables in a container. The interface index is added to it.
 const TABLES: u32 = 1000;
-/// Prefix of fe80::/64, which every IPv6 link has (RFC 4291, section 2.5.6).
+/// Prefix length of fe80::/64, which every IPv6 link has (RFC 4291, section 2.5.6).
 const LINK_LOCAL_PREFIX: u8 = 64;
-/// Prefix of 169.254.0.0/16 (RFC 3927).
+/// Prefix length of 169.254.0.0/16 (RFC 3927).
 const LINK_LOCAL_PREFIX_V4: u8 = 16;
 
-/// Creates the pair, or adopts the one of that name if its other end is in the container's namespace, and sets up both
-/// sides. A container on a macvlan or ipvlan network gets a device on the network's parent instead. Repeating it does no harm.
+/// Attaches a container to a network. This operation is idempotent.
+///
+/// Creates the veth pair, or reuses an existing one whose peer is in the container's namespace, and configures both
+/// ends. On a macvlan or ipvlan network, creates a sub-interface of the network's parent instead.
 pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
     if let Some(parent) = network.link.parent() {
         return attach_on_parent(key, parent, network, attachment);
     }
     let device = &key.device(attachment.container, attachment.network);
     let namespace = netns::open(&attachment.netns)?;
-    // One socket inside the namespace is enough for all that follows.
+    // One socket inside the namespace is enough for all following requests.
     let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
     let outside = Netlink::route()?;
     if let Some(existing) = link::find(&outside, device)? {
@@ -45,13 +49,13 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
     let host_side = create(&outside, &namespace, device, network, attachment)?;
     let done = set_up(key, &outside, &inside, &host_side, network, attachment);
     done.inspect_err(|_| {
-        // Nothing half-made stays; the first error is the one to tell.
+        // Remove the partly configured interface, and report the original error.
         let _ = super::remove_device(device);
     })
 }
 
-/// The same as this host needs it. Where it validates all sources, loosely is the least that it lets a device do; where it does not, no
-/// packet need be looked up for that.
+/// Returns [`HOST_SIDE_CONF`] adjusted for this host. If the host enables `rp_filter` globally, loose mode is the
+/// weakest setting an interface can have. Otherwise `rp_filter` is disabled, which saves a route lookup per packet.
 pub(super) fn host_side_here() -> [(u16, u32); 3] {
     let all = std::fs::read_to_string("/proc/sys/net/ipv4/conf/all/rp_filter");
     let validates = all.map_or(true, |text| text.trim() != "0");
@@ -90,7 +94,7 @@ fn set_up(
     if network.link != NetworkLink::Routed {
         let name = key.bridge(network.id);
         let bridge = link::find(outside, &name)?.ok_or(Error::NoDevice { name })?;
-        // A port has no addresses: the bridge has.
+        // A bridge port needs no addresses, because the bridge has them.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "1")?;
         link::set_master(&mut batch, host_side.index, bridge.index);
         link::set_up(&mut batch, host_side.index);
@@ -98,9 +102,9 @@ fn set_up(
         return set_up_inside(inside, network, attachment);
     }
     let six = attachment.address(Family::V6).is_some();
-    // A container is no router of the host's.
+    // Never accept router advertisements from a container.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
-    // Where the container has no IPv6 address, the host offers no IPv6 neighbour on its link.
+    // If the container has no IPv6 address, disable IPv6 on the host side too.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if six { "0" } else { "1" })?;
     link::configure(&mut batch, host_side.index, &host_side_here());
     if six {
@@ -112,7 +116,7 @@ fn set_up(
     set_up_inside(inside, network, attachment)
 }
 
-/// The container's side, whatever it is linked by.
+/// Configures the addresses, routes and sysctls of the container's interface, for any network driver.
 pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
     let interface = link::find(inside, &attachment.interface)?;
     let interface = interface.ok_or_else(|| Error::NoDevice { name: attachment.interface.clone() })?;
@@ -124,14 +128,15 @@ pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment:
     if attachment.sysctls.is_empty() {
         return Ok(());
     }
-    // Last, so that they have the last word.
+    // Apply the user's sysctls last, so that they override the settings above.
     let parameter = |(key, value): (&String, &String)| {
         super::sysctl(&model::endpoint_sysctl_path(key, &attachment.interface), value)
     };
     netns::within(&attachment.netns, || attachment.sysctls.iter().try_for_each(parameter))
 }
 
-/// The host's way to the container: an address as next hop where the family has no other, and a route an address.
+/// Builds the host-side requests: one route per container address and, for IPv6, the link-local address that the
+/// container uses as its next hop.
 fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<Batch, Error> {
     let mut batch = Batch::default();
     for &address in &attachment.addresses {
@@ -164,7 +169,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     for &address in &attachment.link_local {
         let prefix = if address.is_ipv6() { LINK_LOCAL_PREFIX } else { LINK_LOCAL_PREFIX_V4 };
         let (scope, mark) = (link::SCOPE_LINK, None);
-        // Nobody else is on a routed link.
+        // A routed link has no other hosts, so it needs no prefix route.
         let no_prefix_route = is_routed;
         link::add_address(&mut batch, &link::Address { index, address, prefix, scope, mark, no_prefix_route });
     }
@@ -175,7 +180,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         let next_hop = if is_routed { family.next_hop() } else { side.gateway };
         let way_out = attachment.ways_out.contains(&family) && !network.internal;
         if is_routed && family == Family::V4 {
-            // Each device has a route to the next hop; the one of the way out is preferred.
+            // Every interface has a route to the next hop. Prefer the interface that has the default route.
             let metric = if way_out { 0 } else { 100 + index };
             link::add_route(&mut batch, &Route { metric, ..Route::to(link::host_subnet(next_hop)?, index) });
         }
@@ -189,7 +194,8 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         }
         let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
         let via = Some(next_hop).filter(|_| !network.link.is_routed_by_device());
-        // What bears this address goes on by this device when the way out is, or has moved, elsewhere.
+        // If another interface has the default route, use policy routing so that packets with this source address still
+        // leave through this interface.
         let table = (!way_out).then_some(TABLES + index);
         link::add_route(&mut batch, &Route { via, source, table, ..Route::to(all, index) });
         if let Some(table) = table {

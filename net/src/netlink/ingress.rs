@@ -1,4 +1,4 @@
-//! The device by which clients of published ports cross to other nodes, and the ways that marks choose there.
+//! The ingress interface, which forwards published-port traffic to other nodes, and its fwmark policy routes.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use crate::mesh::tun;
 use crate::peers::{OWN_LINK, Zone};
 use crate::plan::{Family, NodeKey};
 
-/// Makes the device, or finds it there, sets it up, and adds what is missing of the ways. It stays when what carries its packets ends.
+/// Creates the ingress interface if it does not exist, configures it, and adds the missing routes and rules for
+/// `zones`. The interface persists when netd exits.
 pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, ways: &BTreeSet<Zone>) -> Result<(), Error> {
     let socket = Netlink::route()?;
     if link::find(&socket, device)?.is_none() {
@@ -24,7 +25,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, ways: &BTreeSet<Zon
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
     let six = super::has_ipv6();
     if six {
-        // Also where new devices have none.
+        // Enable IPv6 even if it is disabled by default for new interfaces.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "0")?;
     }
     let mut batch = Batch::default();
@@ -47,7 +48,8 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, ways: &BTreeSet<Zon
     Ok(())
 }
 
-/// The table of a mark: all by one neighbour, or, where that is not known yet, by the device.
+/// Builds the routing table for a zone's mark. It has a default route through the zone's next hop, or directly through
+/// the interface if the destination node is not known yet.
 fn way(device: u32, zone: Zone, family: Family) -> Result<Batch, Error> {
     let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
     let via = (!zone.is_none()).then(|| zone.next_hop(family));
@@ -63,7 +65,8 @@ fn rule(key: &NodeKey, zone: Zone, family: Family) -> MarkRule {
     MarkRule { family, mark: zone.mark(), priority: key.rule_priority() }
 }
 
-/// Has a mark choose nothing any more; the routes go with the device, or are never asked. What is gone is no error.
+/// Removes the fwmark rules of a zone. Its routes become unused and are deleted with the interface. Succeeds if the
+/// rules do not exist.
 pub fn remove_way(key: &NodeKey, zone: Zone) -> Result<(), Error> {
     let socket = Netlink::route()?;
     for family in Family::ALL {

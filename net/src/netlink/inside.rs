@@ -1,4 +1,4 @@
-//! What a container has in its own namespace.
+//! Reads the network state inside a container's namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,18 +11,18 @@ use super::socket::Netlink;
 use crate::Error;
 use crate::plan::Family;
 
-/// A container's side of its networks.
+/// The interfaces, default routes and listening sockets in a container's network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inside {
-    /// Devices that are up, with their addresses.
+    /// The interfaces that are up, with their addresses.
     pub devices: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// Families with a way to everywhere.
+    /// The address families that have a default route.
     pub ways_out: BTreeSet<Family>,
-    /// Where programs wait for connections and datagrams.
+    /// The addresses of listening TCP sockets and unconnected UDP sockets.
     pub listeners: BTreeSet<(Protocol, SocketAddr)>,
 }
 
-/// What the calling thread's network namespace has.
+/// Reads the state of the calling thread's network namespace.
 pub fn inside() -> Result<Inside, Error> {
     let socket = Netlink::route()?;
     let mut inside = Inside::default();
@@ -47,16 +47,16 @@ pub fn inside() -> Result<Inside, Error> {
     for (file, protocol) in
         [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
     {
-        // Of this thread: the process itself is in another namespace.
+        // Use `thread-self`, because the process as a whole is in another namespace.
         let text = std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
         inside.listeners.extend(listeners(&text, protocol).map(|address| (protocol, address)));
     }
     Ok(inside)
 }
 
-/// The sockets of a table of `/proc/net` that wait for whoever comes (proc(5)).
+/// Returns the local addresses of the listening sockets in a `/proc/net` socket table (proc(5)).
 fn listeners(text: &str, protocol: Protocol) -> impl Iterator<Item = SocketAddr> {
-    // TCP_LISTEN, and TCP_CLOSE for what is not connected.
+    // `TCP_LISTEN` for TCP, and `TCP_CLOSE` for an unconnected UDP socket.
     let state = if protocol == Protocol::Tcp { "0A" } else { "07" };
     text.lines().skip(1).filter_map(move |line| {
         let mut words = line.split_ascii_whitespace().skip(1);
@@ -66,7 +66,7 @@ fn listeners(text: &str, protocol: Protocol) -> impl Iterator<Item = SocketAddr>
     })
 }
 
-/// An address as the kernel prints it there: 32-bit words in the host's byte order.
+/// Parses an address from `/proc/net`, which is printed as hexadecimal 32-bit words in host byte order.
 fn hexadecimal(text: &str) -> Option<IpAddr> {
     let word = |at: usize| Some(u32::from_str_radix(text.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
     match text.len() {

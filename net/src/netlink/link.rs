@@ -1,4 +1,4 @@
-//! The rtnetlink messages that Orca uses (`linux/if_link.h`, `linux/if_addr.h`, `linux/rtnetlink.h`).
+//! Builders for the rtnetlink messages that Orca uses (`linux/if_link.h`, `linux/if_addr.h`, `linux/rtnetlink.h`).
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -34,21 +34,22 @@ const IFLA_AF_SPEC: u16 = 26;
 const IFLA_NET_NS_FD: u16 = 28;
 pub(super) const IFF_UP: u32 = 1;
 
-/// Bytes of `struct ifinfomsg`, `struct ifaddrmsg` and `struct rtmsg`.
+/// Sizes in bytes of `struct ifinfomsg`, `struct ifaddrmsg` and `struct rtmsg`.
 pub(super) const LINK_HEADER_LEN: usize = 16;
 pub(super) const ADDRESS_HEADER_LEN: usize = 8;
 pub(super) const ROUTE_HEADER_LEN: usize = 12;
 
-/// Every namespace's loopback device has this index.
+/// The index of the loopback interface in every namespace.
 pub(super) const LOOPBACK: u32 = 1;
 pub(super) const SCOPE_LINK: u8 = 253;
-/// Marks routes as Orca's, as `proto` of ip-route(8); the kernel leaves numbers from 5 on to routing programs.
+/// The routing protocol number that marks routes as Orca's (`proto` in ip-route(8)). The kernel leaves numbers from 5
+/// upwards to userspace.
 pub(super) const ROUTE_PROTOCOL: u8 = 111;
 const INET: u8 = libc::AF_INET as u8;
 const INET6: u8 = libc::AF_INET6 as u8;
 pub(super) const TABLE_MAIN: u8 = 254;
 
-/// The number of an address family.
+/// Returns `AF_INET` or `AF_INET6`.
 pub(super) const fn family_number(family: Family) -> u8 {
     match family {
         Family::V4 => INET,
@@ -56,7 +57,7 @@ pub(super) const fn family_number(family: Family) -> u8 {
     }
 }
 
-/// An address as the kernel takes it.
+/// Returns the bytes of an address in network byte order.
 fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -64,7 +65,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// `struct ifinfomsg`.
+/// Encodes a `struct ifinfomsg`.
 pub(super) fn link_header(index: u32, flags: u32, change: u32) -> [u8; LINK_HEADER_LEN] {
     let mut header = [0; LINK_HEADER_LEN];
     header[4..8].copy_from_slice(&index.to_ne_bytes());
@@ -73,14 +74,14 @@ pub(super) fn link_header(index: u32, flags: u32, change: u32) -> [u8; LINK_HEAD
     header
 }
 
-/// The far side of a veth pair.
+/// The name, namespace and MAC address of a veth peer, macvlan or ipvlan interface to create.
 pub(super) struct Peer<'a> {
     pub(super) name: &'a str,
     pub(super) netns: BorrowedFd<'a>,
     pub(super) mac: Option<[u8; 6]>,
 }
 
-/// Creates a veth pair, its peer in another namespace.
+/// Creates a veth pair with its peer in another namespace.
 pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: Option<u32>) {
     let Peer { name: peer, netns, mac } = peer;
     let label = format!("create device {name} with peer {peer}");
@@ -107,7 +108,7 @@ pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: O
     });
 }
 
-/// Creates a bridge device.
+/// Creates a Linux bridge.
 pub(super) fn create_bridge(batch: &mut Batch, name: &str, mtu: Option<u32>) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create bridge {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
@@ -117,7 +118,7 @@ pub(super) fn create_bridge(batch: &mut Batch, name: &str, mtu: Option<u32>) {
     });
 }
 
-/// Creates a device whose packets the kernel encrypts.
+/// Creates a kernel WireGuard interface.
 pub(super) fn create_wireguard(batch: &mut Batch, name: &str) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create WireGuard device {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
@@ -126,7 +127,7 @@ pub(super) fn create_wireguard(batch: &mut Batch, name: &str) {
     });
 }
 
-/// Creates the device of a VLAN.
+/// Creates a VLAN sub-interface.
 pub(super) fn create_vlan(batch: &mut Batch, name: &str, parent: u32, id: u16) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create device {name} of VLAN {id}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
@@ -139,10 +140,10 @@ pub(super) fn create_vlan(batch: &mut Batch, name: &str, parent: u32, id: u16) {
     });
 }
 
-/// Creates a macvlan device on a parent, in another namespace.
+/// Creates a macvlan interface on `parent`, in another namespace.
 pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mode: MacvlanMode) {
     let Peer { name, netns, mac } = peer;
-    // MACVLAN_MODE_PRIVATE and so on.
+    // The values of `MACVLAN_MODE_*`.
     let mode = match mode {
         MacvlanMode::Private => 1,
         MacvlanMode::Vepa => 2,
@@ -154,7 +155,7 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         a.number(IFLA_NET_NS_FD, netns.as_raw_fd() as u32);
-        // A passthru device has the parent's.
+        // A passthru interface uses the parent's MAC address.
         if let Some(mac) = mac.filter(|_| mode != 8) {
             a.bytes(IFLA_ADDRESS, &mac);
         }
@@ -165,13 +166,13 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
     });
 }
 
-/// Creates an ipvlan device on a parent, in another namespace. Its link address is the parent's.
+/// Creates an ipvlan interface on `parent`, in another namespace. It shares the parent's MAC address.
 pub(super) fn create_ipvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mode: IpvlanMode, flag: IpvlanFlag) {
     let netns = peer.netns.as_raw_fd() as u32;
     ipvlan(batch, peer.name, parent, mode, flag, |a| a.number(IFLA_NET_NS_FD, netns));
 }
 
-/// The same in this namespace.
+/// Creates an ipvlan interface on `parent`, in the current namespace.
 pub(super) fn create_ipvlan_here(batch: &mut Batch, name: &str, parent: u32, mode: IpvlanMode, flag: IpvlanFlag) {
     ipvlan(batch, name, parent, mode, flag, |_| {});
 }
@@ -184,7 +185,7 @@ fn ipvlan(
     flag: IpvlanFlag,
     more: impl Fn(&mut Attributes),
 ) {
-    // IPVLAN_MODE_L2 and so on.
+    // The values of `IPVLAN_MODE_*`.
     let mode: u16 = match mode {
         IpvlanMode::L2 => 0,
         IpvlanMode::L3 => 1,
@@ -211,7 +212,7 @@ fn ipvlan(
     });
 }
 
-/// Gives a device a further name.
+/// Adds an alternative name to an interface.
 pub(super) fn name_also(batch: &mut Batch, index: u32, name: &str) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL | NLM_F_APPEND;
     batch.message(format!("name a device {name}"), NEWLINKPROP, flags, &link_header(index, 0, 0), |a| {
@@ -219,13 +220,13 @@ pub(super) fn name_also(batch: &mut Batch, index: u32, name: &str) {
     });
 }
 
-/// Marks a device.
+/// Sets the alias of an interface, which Orca uses to mark the interfaces that it owns.
 pub(super) fn set_alias(batch: &mut Batch, index: u32, alias: &str) {
     batch.message("mark a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.text(IFLA_IFALIAS, alias));
 }
 
-/// Makes a device a port of a bridge. What the host sends back to where it came from, as to a container that asks for a
-/// published port of its own, passes too (IFLA_BRPORT_MODE, "hairpin").
+/// Adds an interface to a bridge and enables hairpin mode (`IFLA_BRPORT_MODE`). Hairpin mode lets a packet leave
+/// through the port on which it arrived, as when a container connects to its own published port.
 pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32) {
     batch.message("add a port to a bridge", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.number(IFLA_MASTER, bridge);
@@ -238,19 +239,19 @@ pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32) {
     });
 }
 
-/// Sets the length of a device's largest packet.
+/// Sets the MTU of an interface.
 pub(super) fn set_mtu(batch: &mut Batch, index: u32, mtu: u32) {
     let label = format!("set a device's MTU to {mtu}");
     batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.number(IFLA_MTU, mtu));
 }
 
-/// Sets a device's link address.
+/// Sets the MAC address of an interface.
 pub(super) fn set_link_address(batch: &mut Batch, index: u32, address: [u8; 6]) {
     let label = "set a device's link address";
     batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.bytes(IFLA_ADDRESS, &address));
 }
 
-/// Says which link address a neighbour has, for good: it is never asked.
+/// Adds a permanent neighbour entry, so that `address` is never resolved by ARP or NDP.
 pub(super) fn add_neighbour(batch: &mut Batch, index: u32, address: IpAddr, link: [u8; 6]) {
     const NEWNEIGH: u16 = 28;
     const NUD_PERMANENT: u16 = 0x80;
@@ -265,7 +266,7 @@ pub(super) fn add_neighbour(batch: &mut Batch, index: u32, address: IpAddr, link
     });
 }
 
-/// A rule that has packets of a mark routed by the table of the same number.
+/// A policy routing rule that sends packets with a given fwmark to the routing table of the same number.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MarkRule {
     pub(super) family: Family,
@@ -275,20 +276,21 @@ pub(super) struct MarkRule {
 
 pub(super) const FRA_PRIORITY: u16 = 6;
 pub(super) const FRA_FWMARK: u16 = 10;
-/// Bytes of `struct fib_rule_hdr`.
+/// Size of `struct fib_rule_hdr` in bytes.
 pub(super) const RULE_HEADER_LEN: usize = 12;
 const FRA_TABLE: u16 = 15;
 const NEWRULE: u16 = 32;
 pub(super) const GETRULE: u16 = 34;
 
-/// Adds such a rule.
+/// Adds an fwmark routing rule.
 pub(super) fn add_rule(batch: &mut Batch, rule: MarkRule) {
     rule_message(batch, "add", NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule);
 }
 
-/// Has what a source sends routed by a table, unless the main one has more to say of where it goes than the way to everywhere.
+/// Adds policy routing rules that send packets from `source` to `table`, unless the main table has a route more
+/// specific than the default route.
 pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
-    const PRIORITY: u32 = 32_764; // before the main table's
+    const PRIORITY: u32 = 32_764; // evaluated before the main table's rule
     let family = Family::of(source);
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let mut header = [0; RULE_HEADER_LEN];
@@ -306,7 +308,7 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
     });
 }
 
-/// Removes such a rule.
+/// Removes an fwmark routing rule.
 pub(super) fn remove_rule(batch: &mut Batch, rule: MarkRule) {
     rule_message(batch, "remove", 33, 0, rule);
 }
@@ -324,12 +326,12 @@ fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: Mark
     });
 }
 
-/// Brings a device up.
+/// Brings an interface up.
 pub(super) fn set_up(batch: &mut Batch, index: u32) {
     batch.message("bring a device up", NEWLINK, NLM_F_ACK, &link_header(index, IFF_UP, IFF_UP), |_| {});
 }
 
-/// Sets IPv4 parameters of a device, by their numbers in `linux/ip.h`.
+/// Sets IPv4 parameters of an interface, identified by their numbers in `linux/ip.h`.
 pub(super) fn configure(batch: &mut Batch, index: u32, parameters: &[(u16, u32)]) {
     batch.message("configure a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_AF_SPEC, |a| {
@@ -341,8 +343,8 @@ pub(super) fn configure(batch: &mut Batch, index: u32, parameters: &[(u16, u32)]
     });
 }
 
-/// Gives a device an address that nobody asks: where the kernel validates sources, even loosely, it takes nothing from a device
-/// without any (`__fib_validate_source`).
+/// Adds an otherwise unused IPv4 address to an interface. With reverse-path filtering, even in loose mode, the kernel
+/// drops all packets from an interface that has no address (`__fib_validate_source`).
 pub(super) fn take_from_everywhere(socket: &Netlink, index: u32) -> Result<(), Error> {
     const OWN: [u8; 4] = [169, 254, 1, 4];
     const LINK_SCOPE: u8 = 253; // RT_SCOPE_LINK
@@ -353,27 +355,28 @@ pub(super) fn take_from_everywhere(socket: &Netlink, index: u32) -> Result<(), E
     socket.execute(&batch, &[libc::EEXIST])
 }
 
-/// Lets a device have only the link-local address that it is given.
+/// Disables the automatic generation of an IPv6 link-local address on an interface.
 pub(super) fn no_address_of_its_own(batch: &mut Batch, index: u32) {
     batch.message("configure a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_AF_SPEC, |a| a.nest(u16::from(INET6), |a| a.bytes(8, &[1]))); // IN6_ADDR_GEN_MODE_NONE
     });
 }
 
-/// Deletes a device by name.
+/// Deletes an interface by name.
 pub(super) fn remove(batch: &mut Batch, name: &str) {
     let label = format!("delete device {name}");
     batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.text(IFLA_IFNAME, name));
 }
 
-/// A device as the kernel tells it.
+/// A network interface as reported by the kernel.
 pub(super) struct Link {
     pub(super) index: u32,
-    /// For a veth the peer's index, in its own namespace.
+    /// For a veth, the index of its peer in the peer's namespace. For a macvlan or ipvlan interface, the index of its
+    /// parent.
     pub(super) peer: Option<u32>,
 }
 
-/// Looks a device up; `None` when there is none.
+/// Looks up an interface by name. Returns `None` if it does not exist.
 pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> {
     let mut found = None;
     let header = link_header(0, 0, 0);
@@ -395,7 +398,7 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
     }
 }
 
-/// An address to add to a device.
+/// An IP address to add to an interface.
 pub(super) struct Address<'a> {
     pub(super) index: u32,
     pub(super) address: IpAddr,
@@ -405,20 +408,20 @@ pub(super) struct Address<'a> {
     pub(super) no_prefix_route: bool,
 }
 
-/// What tells an address of Orca's: IPv4 has labels, IPv6 the metric of the address's route.
+/// Marks an address as Orca's. IPv4 uses the address label, and IPv6 uses the metric of the address's route.
 pub(super) struct Mark<'a> {
     pub(super) label: &'a str,
     pub(super) metric: u32,
 }
 
-/// Adds an address.
+/// Adds an IP address to an interface.
 pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     const IFA_F_NODAD: u32 = 2;
     const IFA_F_NOPREFIXROUTE: u32 = 0x200;
     let family = Family::of(address.address);
     let label = format!("add address {}/{}", address.address, address.prefix);
     let header = address_header(family, address.index, address.prefix, address.scope);
-    // Orca gives each address once: there is nobody to ask for duplicates, and no time to wait for them.
+    // Orca allocates each address only once, so skip duplicate address detection and its delay.
     let own = if family == Family::V6 { IFA_F_NODAD } else { 0 };
     let flags = own | if address.no_prefix_route { IFA_F_NOPREFIXROUTE } else { 0 };
     batch.message(label, NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, &header, |a| {
@@ -435,7 +438,7 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     });
 }
 
-/// Removes an address with the longest prefix.
+/// Removes a /32 or /128 address from an interface.
 pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr) {
     let family = Family::of(address);
     let header = address_header(family, index, family.width(), 0);
@@ -444,27 +447,27 @@ pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr) {
     });
 }
 
-/// `struct ifaddrmsg`.
+/// Encodes a `struct ifaddrmsg`.
 fn address_header(family: Family, index: u32, prefix: u8, scope: u8) -> [u8; ADDRESS_HEADER_LEN] {
     let index = index.to_ne_bytes();
     [family_number(family), prefix, 0, scope, index[0], index[1], index[2], index[3]]
 }
 
-/// A route.
+/// A route to add or remove.
 pub(super) struct Route {
     pub(super) destination: IpSubnet,
     pub(super) device: u32,
-    /// The next hop, taken to be on the device's link whatever other routes say.
+    /// The next hop. It is treated as on-link, regardless of other routes.
     pub(super) via: Option<IpAddr>,
     pub(super) source: Option<IpAddr>,
-    /// Lower is preferred.
+    /// The route metric. Lower values are preferred.
     pub(super) metric: u32,
-    /// `None`: the main one.
+    /// The routing table, or `None` for the main table.
     pub(super) table: Option<u32>,
 }
 
 impl Route {
-    /// A destination on the device's own link.
+    /// Creates an on-link route to `destination` through the interface with index `device`.
     pub(super) const fn to(destination: IpSubnet, device: u32) -> Self {
         Self { destination, device, via: None, source: None, metric: 0, table: None }
     }
@@ -476,7 +479,10 @@ pub(super) fn add_route(batch: &mut Batch, route: &Route) {
     route_message(batch, label, NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, route);
 }
 
-/// Adds a route of the host's, or replaces one of Orca's with the same destination. Anybody else's stays, and is named.
+/// Adds a route on the host, or replaces an Orca route with the same destination.
+///
+/// # Errors
+/// Returns [`Error::RouteConflict`] if a route that Orca did not create is in the way. That route is left unchanged.
 pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Error> {
     let mut batch = Batch::default();
     let label = format!("add the route to {}", route.destination);
@@ -505,9 +511,9 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
     const RTN_UNREACHABLE: u8 = 7;
     let family = Family::of(route.destination.network());
     let scope = if route.via.is_some() { 0 } else { SCOPE_LINK };
-    // An IPv6 next hop is link-local and so on the link by nature.
+    // An IPv6 next hop is link-local, so it is always on-link.
     let onlink = if route.via.is_some() && family == Family::V4 { RTNH_F_ONLINK } else { 0 };
-    // IPv6 packets are never routed to the loopback device, unless to what is the host's own.
+    // IPv6 routes packets to the loopback interface only if they are for a local address.
     let way = match (family == Family::V6 && route.device == LOOPBACK, route.destination.prefix() == family.width()) {
         (false, _) => RTN_UNICAST,
         (true, true) => RTN_LOCAL,
@@ -543,7 +549,7 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
     });
 }
 
-/// The one address as a subnet.
+/// Returns the /32 or /128 subnet that contains only `address`.
 pub(super) fn host_subnet(address: IpAddr) -> Result<IpSubnet, Error> {
     IpSubnet::new(address, Family::of(address).width()).ok_or(Error::Malformed { what: "an address" })
 }
@@ -552,7 +558,8 @@ pub(super) fn host_subnet(address: IpAddr) -> Result<IpSubnet, Error> {
 mod tests {
     use super::*;
 
-    /// What ip(8) sends for `ip link add try link #7 type ipvlan mode l3s vepa`: lengths and numbers of `linux/if_link.h`.
+    /// Compares with the message that ip(8) sends for `ip link add try link #7 type ipvlan mode l3s vepa`. The lengths
+    /// and numbers are from `linux/if_link.h`.
     #[test]
     fn an_ipvlan_device_is_asked_for_in_the_kernels_words() {
         let mut batch = Batch::default();
@@ -573,7 +580,7 @@ mod tests {
         attribute(6, 1, &[2, 0, 0, 0]);
         attribute(6, 2, &[2, 0, 0, 0]);
         let content: Vec<u8> = message.get(16 + LINK_HEADER_LEN..).unwrap().to_vec();
-        // Whether a nest is marked as one is the writer's choice.
+        // The nested flag on an attribute is optional, so ignore it.
         let mut unmarked = content.clone();
         for at in [16, 32] {
             let kind = u16::from_ne_bytes([content[at + 2], content[at + 3]]) & !NESTED;

@@ -1,4 +1,4 @@
-//! The device of the mesh, and the routes to other nodes.
+//! The mesh interface and the routes to other nodes.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,8 @@ use super::sysctl_if_present;
 use crate::Error;
 use crate::mesh::tun;
 
-/// Makes the device, or finds it there, and sets it up. It stays when netd ends, and with it the routes.
+/// Creates the mesh interface if it does not exist, and configures it. The interface and its routes persist when netd
+/// exits.
 pub fn ensure_mesh(device: &str, mtu: u32) -> Result<(), Error> {
     let socket = Netlink::route()?;
     if link::find(&socket, device)?.is_none() && !has_the_kernel_carry(&socket, device) {
@@ -21,7 +22,7 @@ pub fn ensure_mesh(device: &str, mtu: u32) -> Result<(), Error> {
     let found = link::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })?;
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
     if super::has_ipv6() {
-        // Also where new devices have none.
+        // Enable IPv6 even if it is disabled by default for new interfaces.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "0")?;
     }
     let mut batch = Batch::default();
@@ -34,21 +35,22 @@ pub fn ensure_mesh(device: &str, mtu: u32) -> Result<(), Error> {
     socket.execute(&batch, &[])
 }
 
-/// Makes it a device of the kernel's WireGuard, if there is one: clients of published ports cross by IPv6 then.
+/// Tries to create a kernel WireGuard interface and returns whether that succeeded. IPv6 is required, because
+/// published-port traffic between nodes uses it.
 fn has_the_kernel_carry(socket: &Netlink, device: &str) -> bool {
     let mut batch = Batch::default();
     link::create_wireguard(&mut batch, device);
     super::has_ipv6() && socket.execute(&batch, &[]).is_ok()
 }
 
-/// Routes addresses at another node to the device, with the host's own address in their network as source.
+/// Routes a prefix on another node to the mesh interface. `source` is the host's address in the same network.
 pub fn add_foreign_route(prefix: IpSubnet, source: IpAddr, device: &str) -> Result<(), Error> {
     let socket = Netlink::route()?;
     let found = link::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })?;
     link::add_host_route(&socket, &Route { source: Some(source), ..Route::to(prefix, found.index) })
 }
 
-/// Removes such a route; one that is gone is no error.
+/// Removes a route added by [`add_remote_route`]. Succeeds if the route does not exist.
 pub fn remove_foreign_route(prefix: IpSubnet, device: &str) -> Result<(), Error> {
     let socket = Netlink::route()?;
     let Some(found) = link::find(&socket, device)? else { return Ok(()) };

@@ -1,35 +1,35 @@
 //! Reading and writing netlink messages and attributes (netlink(7), RFC 3549).
 
-/// Bytes of `struct nlmsghdr`.
+/// Size of `struct nlmsghdr` in bytes.
 pub(crate) const HEADER_LEN: usize = 16;
 /// This message is a request.
 pub(crate) const NLM_F_REQUEST: u16 = 1;
-/// Answer when it is done.
+/// Request an acknowledgement.
 pub(crate) const NLM_F_ACK: u16 = 4;
-/// Fail when it exists.
+/// Fail if the object already exists.
 pub(crate) const NLM_F_EXCL: u16 = 0x200;
-/// Replace what exists.
+/// Replace the object if it exists.
 pub(crate) const NLM_F_REPLACE: u16 = 0x100;
-/// Create it.
+/// Create the object if it does not exist.
 pub(crate) const NLM_F_CREATE: u16 = 0x400;
-/// Add it at the end.
+/// Add the object to the end of its list.
 pub(crate) const NLM_F_APPEND: u16 = 0x800;
-/// Return all.
+/// Return all matching objects.
 pub(crate) const NLM_F_DUMP: u16 = 0x300;
 
 const NESTED: u16 = 0x8000;
 
-/// Attributes being written.
+/// A buffer for encoding netlink attributes.
 #[derive(Debug, Default)]
 pub(crate) struct Attributes(Vec<u8>);
 
 impl Attributes {
-    /// What was written.
+    /// Returns the encoded attributes.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// One attribute.
+    /// Appends an attribute with a raw value.
     pub(crate) fn bytes(&mut self, kind: u16, value: &[u8]) {
         self.0.extend(((value.len() + 4) as u16).to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
@@ -37,24 +37,24 @@ impl Attributes {
         self.pad();
     }
 
-    /// A number in the host's byte order.
+    /// Appends a `u32` attribute in host byte order.
     pub(crate) fn number(&mut self, kind: u16, value: u32) {
         self.bytes(kind, &value.to_ne_bytes());
     }
 
-    /// A number in network byte order, as netfilter has it.
+    /// Appends a `u32` attribute in network byte order, as netfilter expects.
     pub(crate) fn be32(&mut self, kind: u16, value: u32) {
         self.bytes(kind, &value.to_be_bytes());
     }
 
-    /// A text, closed by a zero.
+    /// Appends a NUL-terminated string attribute.
     pub(crate) fn text(&mut self, kind: u16, value: &str) {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);
         self.bytes(kind, &bytes);
     }
 
-    /// Attributes within an attribute; at most 64 KiB of them.
+    /// Appends a nested attribute. Its content must not exceed 64 KiB.
     pub(crate) fn nest(&mut self, kind: u16, content: impl FnOnce(&mut Self)) {
         let start = self.0.len();
         self.0.extend([0; 2]);
@@ -64,7 +64,7 @@ impl Attributes {
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     }
 
-    /// Bytes that are no attribute, such as a header within an attribute.
+    /// Appends bytes without an attribute header, such as a struct inside a nested attribute.
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
         self.0.extend(bytes);
         self.pad();
@@ -75,7 +75,7 @@ impl Attributes {
     }
 }
 
-/// Messages that are sent together. Each has a label in words for the error it may meet.
+/// Netlink messages that are sent together. Each has a label that describes it in error messages.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     content: Attributes,
@@ -83,7 +83,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds a message: its type, flags, the family's own header and its attributes.
+    /// Appends a message with its type, flags, family-specific header and attributes.
     pub(crate) fn message(
         &mut self,
         label: impl Into<String>,
@@ -106,37 +106,36 @@ impl Batch {
         self.content.0[start..start + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
-    /// How many messages there are; their sequence numbers are 1 to that.
+    /// Returns the number of messages. Their sequence numbers run from 1 to this number.
     pub(crate) fn len(&self) -> usize {
         self.labels.len()
     }
 
-    /// The label of a sequence number.
+    /// Returns the label of the message with this sequence number.
     pub(crate) fn label(&self, sequence: u32) -> String {
         let index = (sequence as usize).checked_sub(1);
         index.and_then(|index| self.labels.get(index)).cloned().unwrap_or_else(|| "carry out a batch".into())
     }
 
-    /// What is sent.
+    /// Returns the encoded messages.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.content.0
     }
 }
 
-/// A message that was received.
+/// A received netlink message.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Received<'a> {
-    /// Its type.
+    /// The message type.
     pub(crate) kind: u16,
-    /// Its flags.
     pub(crate) flags: u16,
-    /// Which request it answers.
+    /// The sequence number of the request that this message responds to.
     pub(crate) sequence: u32,
-    /// What follows the header.
+    /// The bytes after the netlink header.
     pub(crate) payload: &'a [u8],
 }
 
-/// Cuts a datagram into messages; ends at the first malformed one.
+/// Splits a datagram into netlink messages. Stops at the first malformed message.
 pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Received<'_>> {
     std::iter::from_fn(move || {
         let length = read_u32(bytes, 0)? as usize;
@@ -148,7 +147,8 @@ pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Received<'_>> {
     })
 }
 
-/// Cuts bytes into attributes (type without flags, value); ends at the first malformed one.
+/// Splits bytes into attributes, as pairs of type (without flag bits) and value. Stops at the first malformed
+/// attribute.
 pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(read_u16(bytes, 0)?);
@@ -159,7 +159,7 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
-/// The attribute of a type.
+/// Returns the value of the first attribute with the given type.
 pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
 }
@@ -172,7 +172,7 @@ pub(crate) fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-/// A text attribute without its closing zero.
+/// Decodes a string attribute, without its terminating NUL.
 pub(crate) fn read_text(value: &[u8]) -> String {
     let end = value.iter().position(|&b| b == 0).unwrap_or(value.len());
     String::from_utf8_lossy(value.get(..end).unwrap_or_default()).into_owned()

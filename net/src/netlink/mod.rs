@@ -1,8 +1,9 @@
-//! Namespaces, devices, addresses and routes, over rtnetlink (rtnetlink(7)), without processes.
+//! Manages namespaces, interfaces, addresses and routes over rtnetlink (rtnetlink(7)), without running external
+//! commands.
 //!
-//! Everything works on the network namespace of the calling thread, which for the agent is the host's; work inside a
-//! container's namespace is done on a thread of its own that enters it and ends. Requests go out in batches: attaching
-//! a container costs two of them.
+//! All functions operate on the network namespace of the calling thread, which for the agent is the host's. Work inside
+//! a container's namespace runs on a short-lived thread that enters it. Requests are sent in batches, and attaching a
+//! container takes two.
 
 mod asking;
 mod attach;
@@ -44,8 +45,8 @@ use crate::plan::{Family, NodeKey};
 use message::Batch;
 use socket::Netlink;
 
-/// Puts an address on the loopback device, marked as this node's. One that is there already stays as it is: another
-/// node in the same namespace may have put it there.
+/// Adds an address to the loopback interface, marked as belonging to this node. An existing address is left unchanged,
+/// because another node in the same namespace may have added it.
 pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error> {
     let mut batch = Batch::default();
     let label = key.address_label();
@@ -63,40 +64,40 @@ pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error>
     Netlink::route()?.execute(&batch, &[libc::EEXIST])
 }
 
-/// Removes an address from the loopback device; one that is gone is no error.
+/// Removes an address from the loopback interface. Succeeds if the address does not exist.
 pub fn remove_loopback_address(address: IpAddr) -> Result<(), Error> {
     let mut batch = Batch::default();
     link::remove_address(&mut batch, link::LOOPBACK, address);
     Netlink::route()?.execute(&batch, &[libc::EADDRNOTAVAIL])
 }
 
-/// Routes a subnet to the loopback device, which for IPv6 means nowhere if it is a whole one and the host itself if it is one
-/// address, with the host's address there as source.
+/// Routes a subnet to the loopback interface, with the host's address in that subnet as the preferred source. For IPv6,
+/// this is an unreachable route for a subnet and a local route for a single address.
 pub fn add_subnet_route(subnet: IpSubnet, source: IpAddr) -> Result<(), Error> {
     let route = link::Route { source: Some(source), ..link::Route::to(subnet, link::LOOPBACK) };
     link::add_host_route(&Netlink::route()?, &route)
 }
 
-/// Removes such a route; one that is gone is no error.
+/// Removes a route added by [`add_subnet_route`]. Succeeds if the route does not exist.
 pub fn remove_subnet_route(subnet: IpSubnet) -> Result<(), Error> {
     let mut batch = Batch::default();
     link::remove_route(&mut batch, &link::Route::to(subnet, link::LOOPBACK));
     Netlink::route()?.execute(&batch, &[libc::ESRCH])
 }
 
-/// Deletes a device, and with a veth its peer; one that is gone is no error.
+/// Deletes an interface, including the peer of a veth. Succeeds if the interface does not exist.
 pub fn remove_device(name: &str) -> Result<(), Error> {
     let mut batch = Batch::default();
     link::remove(&mut batch, name);
     Netlink::route()?.execute(&batch, &[libc::ENODEV])
 }
 
-/// Whether there is a device of that name.
+/// Returns whether an interface with this name exists.
 pub fn has_device(name: &str) -> Result<bool, Error> {
     Ok(link::find(&Netlink::route()?, name)?.is_some())
 }
 
-/// Lets the kernel forward packets of a family between devices.
+/// Enables IP forwarding for an address family.
 pub fn enable_forwarding(family: Family) -> Result<(), Error> {
     match family {
         Family::V4 => sysctl("net/ipv4/ip_forward", "1"),
@@ -104,7 +105,7 @@ pub fn enable_forwarding(family: Family) -> Result<(), Error> {
     }
 }
 
-/// The kernel parameter by which a family's packets are forwarded between devices, where it is off.
+/// Returns the name of the forwarding sysctl for an address family if forwarding is disabled.
 pub fn forwarding_off(family: Family) -> Option<&'static str> {
     let name = match family {
         Family::V4 => "net/ipv4/ip_forward",
@@ -116,8 +117,8 @@ pub fn forwarding_off(family: Family) -> Option<&'static str> {
 
 const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
 
-/// A host that forwards IPv6 no longer learns its own addresses and routes from its routers unless told to (accept_ra 2 of
-/// the kernel's ip-sysctl): devices that do so now go on.
+/// Enables IPv6 forwarding. A forwarding host ignores router advertisements unless `accept_ra` is 2 (see the kernel's
+/// ip-sysctl documentation), so this sets it on the interfaces that currently accept them.
 fn forward_ipv6() -> Result<(), Error> {
     let root = Path::new("/proc/sys");
     if !has_ipv6() {
@@ -130,7 +131,7 @@ fn forward_ipv6() -> Result<(), Error> {
         let device = entry.file_name().to_string_lossy().into_owned();
         let name = format!("net/ipv6/conf/{device}/accept_ra");
         let learns = std::fs::read_to_string(root.join(&name)).is_ok_and(|current| current.trim() == "1");
-        // Of the devices that are there: one that is made later must not believe what a container announces.
+        // Change only existing interfaces. An interface created later must not accept advertisements from a container.
         if learns && device != "all" && device != "default" {
             sysctl_if_present(&name, "2")?;
         }
@@ -138,7 +139,7 @@ fn forward_ipv6() -> Result<(), Error> {
     sysctl(FORWARDING6, "1")
 }
 
-/// Whether the calling thread's network namespace has IPv6.
+/// Returns whether IPv6 is enabled in the calling thread's network namespace.
 pub fn has_ipv6() -> bool {
     let is_off = |name: &str| {
         let path = Path::new("/proc/sys/net/ipv6/conf").join(name).join("disable_ipv6");
@@ -147,10 +148,11 @@ pub fn has_ipv6() -> bool {
     !is_off("lo")
 }
 
-/// Writes a kernel parameter of the calling thread's network namespace, unless it has that value.
+/// Sets a sysctl in the calling thread's network namespace, unless it already has the value.
 pub(crate) fn sysctl(name: &str, value: &str) -> Result<(), Error> {
     let path = Path::new("/proc/sys").join(name);
-    // Opened once where it can be: the kernel looks for the name among those of all network namespaces.
+    // Open the file only once if possible, because the kernel searches for the name among the entries of all network
+    // namespaces.
     let file = std::fs::File::options().read(true).write(true).open(&path).ok();
     let current = file.as_ref().map_or_else(|| std::fs::read_to_string(&path), std::io::read_to_string);
     if current.is_ok_and(|current| current.trim() == value) {
@@ -160,7 +162,7 @@ pub(crate) fn sysctl(name: &str, value: &str) -> Result<(), Error> {
     written.map_err(|source| Error::File { step: "write", path, source })
 }
 
-/// As [`sysctl`], where the kernel may lack the parameter (IPv6 can be compiled out or disabled at boot).
+/// Sets a sysctl like [`sysctl`], but succeeds if it does not exist. IPv6 can be compiled out or disabled at boot.
 pub(crate) fn sysctl_if_present(name: &str, value: &str) -> Result<(), Error> {
     match sysctl(name, value) {
         Err(Error::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(()),

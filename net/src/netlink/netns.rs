@@ -1,7 +1,7 @@
-//! Network namespaces, kept by binding them to files as ip-netns(8) does.
+//! Network namespaces, persisted by bind-mounting them on files, as ip-netns(8) does.
 //!
-//! A namespace is a property of a thread, so all of this happens on threads that do one thing and end: the caller's
-//! never change.
+//! A network namespace is a property of a thread. Each operation therefore runs on a short-lived thread, and the
+//! caller's namespace never changes.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -22,17 +22,20 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
     Error::Netns { step, path: path.into(), source: source.into() }
 }
 
-/// Makes a namespace and binds it to `path`, whose directory exists. Its loopback device is up; devices made in it
-/// later have IPv6 off; as in Docker, any user may bind low ports and ping in it.
+/// Creates a network namespace and bind-mounts it on `path`. The parent directory must exist.
 ///
-/// A path that exists is refused: it may be a living container's.
+/// The loopback interface is up, and interfaces created later have IPv6 disabled. As in Docker, any user may bind
+/// privileged ports and use ping.
+///
+/// # Errors
+/// Fails if `path` exists, because it may belong to a running container.
 pub fn create(path: &Path) -> Result<(), Error> {
     claim(path)?;
     let made = on_thread(path, || {
         unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| failed("create", path, errno))?;
         prepare()?;
-        // The parent of a namespace's bind must not be shared into every mount namespace made later; unlinking the
-        // file detaches it there too (Linux 3.18 and later), so nothing more is needed.
+        // Mount namespaces created later may get a copy of this bind mount. Unlinking the file detaches those copies
+        // too (Linux 3.18 and later), so nothing more is needed.
         mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .map_err(|errno| failed("bind", path, errno))
     });
@@ -41,9 +44,9 @@ pub fn create(path: &Path) -> Result<(), Error> {
     })
 }
 
-/// Makes an empty directory, in which namespaces are to be bound, a mount of its own: binds in it then propagate to no other
-/// mount namespace, and whoever wants to be rid of them unmounts one directory. One that is mounted already, or has
-/// anything in it, stays as it is.
+/// Turns an empty directory for namespace files into a private mount. Bind mounts in it then do not propagate to other
+/// mount namespaces, and unmounting the directory removes them all. Does nothing if the directory is already a mount
+/// point or is not empty.
 pub fn keep_apart(dir: &Path) -> Result<(), Error> {
     let mounted = is_mount_point(dir).map_err(|source| failed("look at", dir, source))?;
     let mut entries = std::fs::read_dir(dir).map_err(|source| failed("look at", dir, source))?;
@@ -56,35 +59,36 @@ pub fn keep_apart(dir: &Path) -> Result<(), Error> {
         .map_err(|errno| failed("mount", dir, errno))
 }
 
-/// Undoes [`keep_apart`].
+/// Undoes [`mount_private_dir`].
 pub fn keep_no_longer_apart(dir: &Path) {
-    // Nothing is mounted there if it was not empty when the node began.
+    // The directory is not mounted if it was not empty when the node started.
     let _ = umount2(dir, MntFlags::MNT_DETACH);
 }
 
-/// Whether something is mounted on a path.
+/// Returns whether `path` is a mount point.
 ///
 /// # Errors
-/// If it can't be looked at.
+/// Fails if statx(2) fails for `path`.
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?;
     Ok(found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// Makes the file that a namespace is bound to.
+/// Creates the empty file on which a namespace is bind-mounted. Fails if the file exists.
 pub(super) fn claim(path: &Path) -> Result<(), Error> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600);
     options.open(path).map(drop).map_err(|source| failed("create", path, source))
 }
 
-/// What every namespace of a container has.
+/// Applies the settings of every container to the current namespace: brings loopback up and sets the default sysctls.
 pub(super) fn prepare() -> Result<(), Error> {
     let mut batch = Batch::default();
     link::set_up(&mut batch, link::LOOPBACK);
     Netlink::route()?.execute(&batch, &[])?;
-    // In the host's /proc the names of each namespace would stay in the kernel's cache, and be passed by every later look-up there.
+    // Use a private procfs. In the host's /proc, the dentries of every namespace would stay cached and slow down all
+    // later lookups.
     let own = own_proc();
     let quietly = |name: &str, value: &str| {
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
@@ -96,7 +100,7 @@ pub(super) fn prepare() -> Result<(), Error> {
         sysctl_if_present(six, "1")?;
     }
     let parameters = [
-        // The host forwards between addresses of one device and must not be believed to know a better way.
+        // The host forwards between addresses on the same interface, so its ICMP redirects must be ignored.
         ("net/ipv4/conf/all/accept_redirects", "0"),
         ("net/ipv4/conf/default/accept_redirects", "0"),
         ("net/ipv4/ip_unprivileged_port_start", "0"),
@@ -106,7 +110,8 @@ pub(super) fn prepare() -> Result<(), Error> {
     left.try_for_each(|(name, value)| sysctl(name, value))
 }
 
-/// A /proc that is mounted nowhere and goes with its descriptor, where the kernel allows one.
+/// Creates a detached procfs mount that disappears when its descriptor is closed. Returns `None` if the kernel does not
+/// allow this.
 fn own_proc() -> Option<std::os::fd::OwnedFd> {
     use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
     let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC).ok()?;
@@ -114,10 +119,11 @@ fn own_proc() -> Option<std::os::fd::OwnedFd> {
     fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty()).ok()
 }
 
-/// Unbinds a namespace and removes its file; it ends with its last process. One that is gone is no error.
+/// Unmounts a namespace and removes its file. The namespace is destroyed when its last process exits. Succeeds if the
+/// file does not exist.
 pub fn remove(path: &Path) -> Result<(), Error> {
     match umount2(path, MntFlags::MNT_DETACH) {
-        // EINVAL: no mount, as after a restart of the machine with a run directory on disk.
+        // EINVAL means that nothing is mounted, as after a reboot when the run directory is on disk.
         Ok(()) | Err(nix::Error::EINVAL) => {}
         Err(nix::Error::ENOENT) => return Ok(()),
         Err(errno) => return Err(failed("unbind", path, errno)),
@@ -128,18 +134,18 @@ pub fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Opens a bound namespace.
+/// Opens the namespace that is mounted at `path`.
 pub fn open(path: &Path) -> Result<File, Error> {
     File::open(path).map_err(|source| failed("open", path, source))
 }
 
-/// Runs `work` on a thread inside the namespace. Sockets that it opens belong to that namespace for good.
+/// Runs `work` on a new thread inside the namespace. Sockets opened there stay in that namespace permanently.
 pub fn within<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     let namespace = open(path)?;
     within_file(path, &namespace, work)
 }
 
-/// As [`within`], for a namespace that is open already; `path` is for messages.
+/// Runs `work` like [`within`], in a namespace that is already open. `path` is used only in error messages.
 pub(crate) fn within_file<T: Send>(
     path: &Path,
     namespace: &File,

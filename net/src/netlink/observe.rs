@@ -1,4 +1,4 @@
-//! What the kernel has.
+//! Reads interfaces, addresses, routes and rules from the kernel with netlink dumps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ const IFA_LABEL: u16 = 3;
 const IFA_RT_PRIORITY: u16 = 9;
 const IFF_POINTOPOINT: u32 = 0x10;
 
-/// Reads the devices, addresses and routes that carry this node's key.
+/// Reads the interfaces, addresses and routes that are marked with this node's key.
 pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
     let socket = Netlink::route()?;
     let mut observed = Observed::default();
@@ -64,7 +64,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
         let Some(route) = OwnRoute::read(payload) else { return };
         let way = Zone::of_mark(route.table).map(|zone| (route.family, zone));
         observed.led.extend(way.filter(|way| own.contains_key(&route.device) && rules.contains(way)));
-        // Routes bear no mark; theirs is that their source address is one of ours.
+        // Routes have no per-node marker. A route belongs to this node if its source address does.
         let Some((to, source)) = route.destination.zip(route.source) else { return };
         match own.get(&route.device) {
             None if route.device == LOOPBACK && observed.loopback.contains(&source) => {
@@ -87,7 +87,7 @@ pub(super) fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-/// The marks by which this node's rules choose routes.
+/// Returns the address family and zone of each fwmark rule of this node.
 fn rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Zone)>, Error> {
     let mut found = BTreeSet::new();
     for family in Family::ALL {
@@ -107,7 +107,7 @@ fn rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Zone)>, Er
             },
         );
         match listed {
-            // A kernel without IPv6.
+            // The kernel does not support IPv6.
             Err(Error::Refused { source, .. }) if source.raw_os_error() == Some(libc::EAFNOSUPPORT) => {}
             other => other?,
         }
@@ -115,8 +115,11 @@ fn rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Zone)>, Er
     Ok(found)
 }
 
-/// Subnets that this host has by other means than this node's, with the device: what a network must not overlap. They are
-/// those that it has routes to, its own addresses, and the next hops of its routes. Ways to everything else are none.
+/// Returns the subnets that the host uses apart from this node's networks, each with its interface. A new network must
+/// not overlap them.
+///
+/// They consist of route destinations, the host's addresses and the next hops of its routes. Default routes and similar
+/// catch-all routes are excluded.
 pub fn foreign_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
     let socket = Netlink::route()?;
     let (prefix, alias) = (key.device_prefix(), key.alias());
@@ -133,7 +136,7 @@ pub fn foreign_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> 
         found.extend((!is_way_out(&route.destination, leads_beyond)).then_some((route.destination, route.device)));
         hops.extend(route.via.map(|hop| (hop, route.device)));
     })?;
-    // Of the loopback device, addresses are programs' own to choose.
+    // Skip loopback addresses, which any program may choose freely.
     addresses(&socket, |at| hops.extend((at.index != LOOPBACK).then_some((at.address, at.index))))?;
     let hops = hops.into_iter().filter(|(address, _)| !is_link_local(*address));
     found.extend(hops.filter_map(|(address, device)| Some((super::link::host_subnet(address).ok()?, device))));
@@ -141,8 +144,9 @@ pub fn foreign_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> 
     Ok(found.into_iter().filter_map(named).collect())
 }
 
-/// Whether a route leads out as the default route does: to all of a range for private use, as companies' networks and VPNs
-/// have them. What is on the host's own link counts up to a /9.
+/// Returns whether a route is a catch-all like the default route. That is the case for a prefix of /8 or shorter, and
+/// for a route through a gateway or point-to-point link that covers a whole private range, as corporate networks and
+/// VPNs use.
 fn is_way_out(destination: &IpSubnet, leads_beyond: bool) -> bool {
     const PRIVATE: [([u8; 4], u8); 3] = [([10, 0, 0, 0], 8), ([172, 16, 0, 0], 12), ([192, 168, 0, 0], 16)];
     let has_all =
@@ -150,7 +154,7 @@ fn is_way_out(destination: &IpSubnet, leads_beyond: bool) -> bool {
     destination.prefix() <= 8 || leads_beyond && PRIVATE.iter().any(has_all)
 }
 
-/// The device by which the host has a route of somebody else's to exactly these addresses.
+/// Returns the interface of a route to exactly `destination` that Orca did not create, if there is one.
 pub(super) fn others_way(socket: &Netlink, destination: IpSubnet) -> Result<Option<String>, Error> {
     let mut found = None;
     routes(socket, |payload| {
@@ -162,28 +166,28 @@ pub(super) fn others_way(socket: &Netlink, destination: IpSubnet) -> Result<Opti
     Ok(name)
 }
 
-/// All addresses of a device.
+/// Returns all addresses of the interface with this index.
 pub(super) fn addresses_of(socket: &Netlink, index: u32) -> Result<Vec<IpAddr>, Error> {
     let mut all = Vec::new();
     addresses(socket, |found| all.extend((found.index == index).then_some(found.address)))?;
     Ok(all)
 }
 
-/// All addresses of the device of this name; `None` if there is none.
+/// Returns all addresses of the named interface, or `None` if it does not exist.
 pub fn device_addresses(name: &str) -> Result<Option<Vec<IpAddr>>, Error> {
     let socket = Netlink::route()?;
     let device = super::link::find(&socket, name)?;
     device.map(|device| addresses_of(&socket, device.index)).transpose()
 }
 
-/// The length of the largest packet of the device that has an address.
+/// Returns the MTU of the interface that has `address`, or `None` if no interface has it.
 pub fn mtu_at(address: IpAddr) -> Result<Option<u32>, Error> {
     let socket = Netlink::route()?;
     let mut index = None;
     addresses(&socket, |found| index = index.or((found.address == address).then_some(found.index)))?;
     let Some(index) = index else { return Ok(None) };
     let mut mtu = None;
-    // Of this device alone: a node has two for each container.
+    // Query only this interface, because a node has two interfaces for each container.
     socket.query(
         "a device",
         GETLINK,
@@ -198,7 +202,7 @@ pub fn mtu_at(address: IpAddr) -> Result<Option<u32>, Error> {
     Ok(mtu)
 }
 
-/// All addresses of this host.
+/// Returns all IP addresses of this host.
 pub fn local_addresses() -> Result<BTreeSet<IpAddr>, Error> {
     let mut all = BTreeSet::new();
     addresses(&Netlink::route()?, |found| {
@@ -215,19 +219,19 @@ fn header<const LEN: usize>(family: Family) -> [u8; LEN] {
     header
 }
 
-/// A device.
+/// A network interface from a link dump.
 pub(super) struct Device {
     pub(super) index: u32,
     pub(super) name: String,
     pub(super) alias: Option<String>,
     pub(super) is_up: bool,
-    /// There is one other end, and whatever it leads to, as with the devices of VPNs.
+    /// Whether the interface is a point-to-point link, as VPN interfaces are.
     is_link_to_one: bool,
-    /// The bridge that it is a port of.
+    /// The index of the bridge that the interface is a port of.
     master: Option<u32>,
 }
 
-/// All devices.
+/// Calls `each` for every network interface.
 pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<(), Error> {
     socket.query(
         "devices",
@@ -256,7 +260,7 @@ pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<
     )
 }
 
-/// An address of a device.
+/// An IP address from an address dump.
 pub(super) struct Found {
     pub(super) index: u32,
     pub(super) address: IpAddr,
@@ -276,7 +280,7 @@ pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(Found)) -> Result
                 let attributes = payload.get(ADDRESS_HEADER_LEN..).unwrap_or_default();
                 let label = attribute(attributes, IFA_LABEL).map(read_text).unwrap_or_default();
                 let metric = attribute(attributes, IFA_RT_PRIORITY).and_then(|value| read_u32(value, 0));
-                // IPv6 tells the local address only where there is another at the far end.
+                // For IPv6, `IFA_LOCAL` is present only if the address has a peer address.
                 let value = attribute(attributes, IFA_LOCAL).or_else(|| attribute(attributes, IFA_ADDRESS));
                 if let (Some(index), Some(address)) = (read_u32(payload, 4), value.and_then(ip)) {
                     each(Found { index, address, label, metric });
@@ -300,23 +304,23 @@ fn ip(value: &[u8]) -> Option<IpAddr> {
     four.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
-/// A route of the main table that is not Orca's.
+/// A route in the main table that Orca did not create.
 struct ForeignRoute {
     destination: IpSubnet,
-    /// The next hop; `None`: the destination is on the device's own link.
+    /// The next hop, or `None` if the destination is on-link.
     via: Option<IpAddr>,
     device: u32,
 }
 
 impl ForeignRoute {
-    /// Link-local and multicast destinations, which every IPv6 device has, are no subnets of anybody's, nor are addresses of
-    /// the loopback device, which the kernel has routes to in IPv6.
+    /// Parses a route message. Skips link-local and multicast destinations, which every IPv6 interface has, and the
+    /// kernel's own IPv6 routes to loopback addresses.
     fn read(payload: &[u8]) -> Option<Self> {
         const TABLE_MAIN: u8 = 254;
         const BY_THE_KERNEL: u8 = 2;
         let header = payload.get(..ROUTE_HEADER_LEN)?;
         let attributes = payload.get(ROUTE_HEADER_LEN..)?;
-        // Several next hops are listed by themselves (RTA_MULTIPATH): the first stands for them.
+        // A multipath route lists its next hops in `RTA_MULTIPATH`. Use the first one.
         let hops = attribute(attributes, 9);
         let device = attribute(attributes, 4).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
         if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (BY_THE_KERNEL, LOOPBACK) {
@@ -334,15 +338,15 @@ impl ForeignRoute {
     }
 }
 
-/// The family that the header of a route is of.
+/// Returns the address family in a route header.
 pub(super) fn family_of(header: &[u8]) -> Option<Family> {
     Family::ALL.into_iter().find(|family| Some(&family_number(*family)) == header.first())
 }
 
-/// A route of Orca's.
+/// A route that Orca created.
 struct OwnRoute {
     family: Family,
-    /// `None`: to everywhere.
+    /// The destination, or `None` for a default route.
     destination: Option<IpSubnet>,
     source: Option<IpAddr>,
     device: u32,

@@ -1,4 +1,5 @@
-//! What containers of a network share: a bridge device, or a device of the host that theirs lie on.
+//! Interfaces that the containers of a network share: a Linux bridge, or the parent interface of a macvlan or ipvlan
+//! network.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,8 +13,8 @@ use super::{addresses_of, netns, remove_device, sysctl, sysctl_if_present};
 use crate::Error;
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
 
-/// Makes the bridge device of a network or the device of its VLAN, or brings what is there to how it should be. Returns the name
-/// of a VLAN's device that was made.
+/// Creates or updates the bridge or VLAN parent interface of a network. Returns the name of the VLAN interface if one
+/// was created.
 pub fn ensure_link(key: &NodeKey, network: &NetworkPlan) -> Result<Option<String>, Error> {
     match &network.link {
         NetworkLink::Routed => Ok(None),
@@ -37,17 +38,17 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Re
     if let Some(name) = name {
         let mut batch = Batch::default();
         link::name_also(&mut batch, bridge.index, name);
-        // One that is there has its name already.
+        // An existing bridge already has the name.
         let tolerated: &[i32] = if exists.is_some() { &[libc::EEXIST] } else { &[] };
         socket.execute(&batch, tolerated).inspect_err(|_| {
-            // One that was there has containers.
+            // Do not remove an existing bridge, because containers are attached to it.
             if exists.is_none() {
                 let _ = remove_device(&device);
             }
         })?;
     }
     let six = network.side(Family::V6).is_some();
-    // A container is no router of the host's.
+    // Never accept router advertisements from a container.
     for parameter in ["accept_ra", "accept_dad"] {
         sysctl_if_present(&format!("net/ipv6/conf/{device}/{parameter}"), "0")?;
     }
@@ -55,7 +56,7 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Re
     let mut batch = Batch::default();
     for address in addresses_of(&socket, bridge.index)? {
         if !network.subnets.iter().any(|side| side.gateway == address) && !super::observe::is_link_local(address) {
-            // Left from how the network was before.
+            // The address is left over from an earlier configuration of the network.
             link::remove_address(&mut batch, bridge.index, address);
         }
     }
@@ -72,8 +73,9 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Re
     socket.execute(&batch, &[libc::EEXIST, libc::EADDRNOTAVAIL])
 }
 
-/// Sees to a device that a macvlan or ipvlan network is to lie on: `DEVICE.ID` that is not there is made, and marked so that it goes with
-/// its network. Whether it was made.
+/// Ensures that the parent interface of a macvlan or ipvlan network exists. A missing parent named `DEVICE.ID` is
+/// created as a VLAN interface, and is marked so that it is removed with its network. Returns whether the parent was
+/// created.
 pub fn ensure_parent(key: &NodeKey, parent: &str) -> Result<bool, Error> {
     let socket = Netlink::route()?;
     if link::find(&socket, parent)?.is_some() {
@@ -93,14 +95,14 @@ pub fn ensure_parent(key: &NodeKey, parent: &str) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// The device and the VLAN of it that a name means.
+/// Parses a name such as `eth0.10` into the base interface and the VLAN ID.
 fn vlan(name: &str) -> Option<(&str, u16)> {
     let (base, id) = name.rsplit_once('.')?;
     Some((base, id.parse().ok().filter(|id| (1..4095).contains(id))?))
 }
 
-/// Gives a container a device on its network's parent, or adopts the one that it has there. It is marked, so that the next daemon
-/// knows it from what the container itself has made.
+/// Creates a container's macvlan or ipvlan interface on the network's parent, or reuses the existing one. The interface
+/// gets an alias, so that the next daemon can distinguish it from interfaces that the container created.
 pub(super) fn attach_on_parent(
     key: &NodeKey,
     parent: &str,
@@ -132,7 +134,7 @@ pub(super) fn attach_on_parent(
     let done = mark(key, &inside, &attachment.interface)
         .and_then(|()| super::attach::set_up_inside(&inside, network, attachment));
     done.inspect_err(|_| {
-        // One that was there is in use.
+        // Do not remove an interface that already existed, because it is in use.
         if !is_ours {
             let _ = remove_inside(&inside, &attachment.interface);
         }
@@ -146,10 +148,10 @@ fn mark(key: &NodeKey, inside: &Netlink, interface: &str) -> Result<(), Error> {
     inside.execute(&batch, &[])
 }
 
-/// Whether the kernel makes ipvlan devices on a parent: makes one, and removes it.
+/// Checks that the kernel can create an ipvlan interface on `parent`, by creating and removing one.
 ///
 /// # Errors
-/// The kernel's refusal.
+/// Fails if `parent` does not exist or the kernel rejects the interface.
 pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
     let NetworkLink::Ipvlan { mode, flag, .. } = link else { return Ok(()) };
     let socket = Netlink::route()?;
@@ -161,7 +163,8 @@ pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
     socket.execute(&batch, &[])
 }
 
-/// Removes devices of Orca's that a container is not to have: an earlier daemon was killed before it took them off.
+/// Removes Orca's interfaces that are not in `desired` from a container. They remain if an earlier daemon was killed
+/// before it detached them.
 pub fn shed(key: &NodeKey, path: &Path, wanted: &BTreeSet<String>) -> Result<(), Error> {
     let Some(inside) = enter(path)? else { return Ok(()) };
     let (alias, mut strangers) = (key.alias(), Vec::new());
@@ -179,7 +182,8 @@ fn remove_inside(inside: &Netlink, interface: &str) -> Result<(), Error> {
     inside.execute(&batch, &[libc::ENODEV])
 }
 
-/// Takes a container's device off a network that has no device for it on the host; one that is gone is no error.
+/// Removes a container's macvlan or ipvlan interface, which has no counterpart on the host. Succeeds if the interface
+/// does not exist.
 pub fn detach(path: &Path, interface: &str) -> Result<(), Error> {
     match enter(path)? {
         Some(inside) => remove_inside(&inside, interface),
@@ -187,23 +191,24 @@ pub fn detach(path: &Path, interface: &str) -> Result<(), Error> {
     }
 }
 
-/// Whether a container has a device of that name; one whose namespace is gone is not asked.
+/// Returns whether a container has an interface with this name. Returns `true` if its namespace no longer exists.
 pub fn has_device_inside(path: &Path, interface: &str) -> Result<bool, Error> {
     enter(path)?.map_or(Ok(true), |inside| Ok(link::find(&inside, interface)?.is_some()))
 }
 
-/// A socket in a container's namespace, if that is still there.
+/// Opens a netlink socket in a container's namespace. Returns `None` if the namespace no longer exists.
 fn enter(path: &Path) -> Result<Option<Netlink>, Error> {
     match netns::within(path, Netlink::route) {
         Ok(inside) => Ok(Some(inside)),
         Err(Error::Netns { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        // The file is there and no namespace any more.
+        // The file exists but is no longer a namespace.
         Err(Error::Netns { source, .. }) if source.raw_os_error() == Some(libc::EINVAL) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// In the container's namespace: routers announce nothing there, and its addresses are nobody else's.
+/// Enables IPv6 on an interface, without router advertisements or duplicate address detection. Must be called in the
+/// container's namespace.
 pub(super) fn switch_ipv6_on(interface: &str) -> Result<(), Error> {
     for (parameter, value) in [("accept_ra", "0"), ("accept_dad", "0"), ("disable_ipv6", "0")] {
         sysctl(&format!("net/ipv6/conf/{interface}/{parameter}"), value)?;

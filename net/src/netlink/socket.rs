@@ -1,4 +1,4 @@
-//! A netlink socket, used synchronously: the kernel carries requests out inside `send`, so answers are there at once.
+//! A synchronous netlink socket. The kernel executes requests during `send`, so responses are available immediately.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -18,15 +18,16 @@ const NLM_F_ACK_TLVS: u16 = 0x200;
 const NLM_F_CAPPED: u16 = 0x100;
 const NLMSGERR_ATTR_MSG: u16 = 1;
 const SOL_NETLINK: libc::c_int = 270;
-/// The largest answer datagram the kernel builds for a dump.
+/// Maximum size in bytes of a datagram that the kernel sends for a dump.
 const RECEIVE_LEN: usize = 64 * 1024;
 
 thread_local! {
-    /// Bytes that this thread has exchanged with the kernel.
+    /// Number of netlink bytes that this thread has sent and received.
     static EXCHANGED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// How many bytes this thread has exchanged with the kernel: what work costs, whatever the machine.
+/// Returns the number of netlink bytes that this thread has sent and received. This measures work independently of the
+/// machine's speed.
 pub(crate) fn exchanged() -> u64 {
     EXCHANGED.get()
 }
@@ -41,7 +42,7 @@ pub(crate) struct Netlink {
     fd: OwnedFd,
 }
 
-/// A message that the kernel refused.
+/// A netlink request that the kernel rejected.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) label: String,
@@ -64,26 +65,27 @@ fn failed(step: &'static str) -> impl Fn(nix::Error) -> Error {
 }
 
 impl Netlink {
-    /// For devices, addresses and routes.
+    /// Opens a socket for interfaces, addresses and routes (`NETLINK_ROUTE`).
     pub(crate) fn route() -> Result<Self, Error> {
         Self::open(SockProtocol::NetlinkRoute)
     }
 
-    /// For nf_tables and the connection table.
+    /// Opens a socket for nf_tables and conntrack (`NETLINK_NETFILTER`).
     pub(crate) fn netfilter() -> Result<Self, Error> {
         Self::open(SockProtocol::NetlinkNetFilter)
     }
 
-    /// For what the kernel tells of devices, addresses and routes: the groups are bits, as netlink(7) has them.
+    /// Opens a socket that receives notifications about interfaces, addresses and routes. `groups` is a bit mask of
+    /// multicast groups, as in netlink(7).
     pub(crate) fn listening(groups: u32) -> Result<Self, Error> {
         Self::bound(SockProtocol::NetlinkRoute, groups)
     }
 
-    /// For what programs' sockets do.
+    /// Opens a socket for socket diagnostics (`NETLINK_SOCK_DIAG`).
     pub(crate) fn sockets() -> Result<Self, Error> {
         Self::open(SockProtocol::NetlinkSockDiag)
     }
-    /// For what has a family of its own in generic netlink.
+    /// Opens a generic netlink socket (`NETLINK_GENERIC`).
     pub(crate) fn generic() -> Result<Self, Error> {
         Self::open(SockProtocol::NetlinkGeneric)
     }
@@ -97,11 +99,11 @@ impl Netlink {
             socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol).map_err(failed("open"))?;
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups)).map_err(failed("bind"))?;
         setsockopt(&fd, sockopt::ReceiveTimeout, &TimeVal::seconds(5)).map_err(failed("set its timeout"))?;
-        // CAP_ACK (10): errors without the whole message; EXT_ACK (11): with an explanation. Both only help messages,
-        // so a kernel that lacks them is no reason to stop.
+        // `NETLINK_CAP_ACK` (10) omits the request from error responses, and `NETLINK_EXT_ACK` (11) adds an
+        // explanation. Both affect only error messages, so it does not matter if the kernel lacks them.
         for option in [10, 11] {
             let one: libc::c_int = 1;
-            // SAFETY: fd is open, and the value is a live int of the length given.
+            // SAFETY: `fd` is open, the pointer refers to a live `c_int`, and the length is its size.
             unsafe {
                 libc::setsockopt(
                     fd.as_raw_fd(),
@@ -115,7 +117,7 @@ impl Netlink {
         Ok(Self { fd })
     }
 
-    /// Makes room for a large transaction and for the errors it may meet.
+    /// Enlarges the socket buffers to hold a transaction of `bytes` bytes and its error responses.
     pub(crate) fn enlarge(&self, bytes: usize) -> Result<(), Error> {
         let room = bytes.saturating_mul(2).max(1 << 20);
         setsockopt(&self.fd, sockopt::SndBufForce, &room).map_err(failed("enlarge its buffer"))?;
@@ -132,7 +134,7 @@ impl Netlink {
         recv(self.fd.as_raw_fd(), buffer, flags).inspect(|length| count(*length))
     }
 
-    /// Sends messages that all ask for an acknowledgement; returns those that were refused.
+    /// Sends a batch and returns the requests that the kernel rejected. Every message must have `NLM_F_ACK` set.
     pub(crate) fn transact(&self, batch: &Batch) -> Result<Vec<Refusal>, Error> {
         let mut refusals = Vec::new();
         if batch.len() == 0 {
@@ -151,13 +153,15 @@ impl Netlink {
         Ok(refusals)
     }
 
-    /// As [`transact`](Self::transact), where the first refusal with an errno not in `tolerated` is an error.
+    /// Sends a batch like [`transact`](Self::transact), and fails with the first error whose errno is not in
+    /// `tolerated`.
     pub(crate) fn execute(&self, batch: &Batch, tolerated: &[i32]) -> Result<(), Error> {
         let refusals = self.transact(batch)?;
         refusals.into_iter().find(|r| !tolerated.contains(&r.errno)).map_or(Ok(()), |r| Err(r.into()))
     }
 
-    /// Errors that are waiting; none after a transaction that succeeded without acknowledgement.
+    /// Drains pending responses without blocking and returns the first error. A successful transaction that requested
+    /// no acknowledgement produces none.
     pub(crate) fn pending_refusal(&self, batch: &Batch) -> Result<Option<Refusal>, Error> {
         let mut buffer = vec![0; RECEIVE_LEN];
         let mut first = None;
@@ -175,7 +179,8 @@ impl Netlink {
         }
     }
 
-    /// Takes what has been told so far, without waiting; whether none of it was lost.
+    /// Calls `each` for every pending notification datagram, without blocking. Returns `false` if notifications were
+    /// lost.
     pub(crate) fn hear(&self, mut each: impl FnMut(&[u8])) -> bool {
         let mut buffer = vec![0; RECEIVE_LEN];
         loop {
@@ -186,7 +191,8 @@ impl Netlink {
         }
     }
 
-    /// Asks for all objects of a kind, or with other flags for one; `each` gets the payload of every answer.
+    /// Sends one query and calls `each` with the payload of every response. With `NLM_F_DUMP` the query returns all
+    /// objects of a type, and otherwise a single object.
     pub(crate) fn query(
         &self,
         what: &'static str,
@@ -222,13 +228,13 @@ impl Netlink {
     }
 }
 
-/// Decodes `struct nlmsgerr`; `None` for an acknowledgement.
+/// Decodes a `struct nlmsgerr`. Returns `None` for an acknowledgement.
 fn refusal(payload: &[u8], flags: u16, label: &str) -> Option<Refusal> {
     let errno = (read_u32(payload, 0)? as i32).wrapping_neg();
     if errno == 0 {
         return None;
     }
-    // Behind the errno comes the header of the refused message, with its content unless capped.
+    // The errno is followed by the header of the rejected message, and by its payload unless the response is capped.
     let echoed = if flags & NLM_F_CAPPED != 0 { HEADER_LEN } else { read_u32(payload, 4)? as usize };
     let explained = if flags & NLM_F_ACK_TLVS != 0 {
         payload.get(4 + echoed.next_multiple_of(4)..).unwrap_or_default()

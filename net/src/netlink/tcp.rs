@@ -1,4 +1,4 @@
-//! TCP connections of a network namespace, as the kernel tells of them (sock_diag(7), `linux/inet_diag.h`, `struct tcp_info`).
+//! Lists the TCP connections of a network namespace (sock_diag(7), `linux/inet_diag.h`, `struct tcp_info`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,54 +11,55 @@ use super::socket::Netlink;
 use crate::Error;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-/// `INET_DIAG_INFO`: `struct tcp_info`.
+/// The `INET_DIAG_INFO` attribute, which holds a `struct tcp_info`.
 const INFO: u16 = 2;
-/// Bytes of `struct inet_diag_msg`.
+/// Size of `struct inet_diag_msg` in bytes.
 const MESSAGE_LEN: usize = 72;
 const LISTEN: u8 = 10;
-/// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`: this side may still send.
+/// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`: the states in which the local side may still send.
 const OPEN: [u8; 2] = [1, 8];
-/// `TCP_SYN_RECV`, `TCP_TIME_WAIT` and `TCP_CLOSE`: nothing of a program's is on its way.
+/// `TCP_SYN_RECV`, `TCP_TIME_WAIT` and `TCP_CLOSE`: the states in which no application data is in flight.
 const IDLE: [u8; 3] = [3, 6, 7];
 
-/// A connection that somebody else began.
+/// The state of an inbound TCP connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Connection {
-    /// No other socket has it while the machine runs.
+    /// The socket cookie, which is unique until the machine reboots.
     pub cookie: u64,
-    /// The program here has not closed it.
+    /// Whether the local application still has the connection open.
     pub open: bool,
-    /// Bytes that the program has not read, or the other side has not confirmed.
+    /// Whether there is data that the application has not read or the peer has not acknowledged.
     pub pending: bool,
-    /// Bytes that came.
+    /// The number of bytes received.
     pub received: u64,
-    /// Packets with data that were sent.
+    /// The number of data segments sent.
     pub sent: u32,
-    /// Since something came; at first since it began.
+    /// The time since data was last received, or since the connection was opened if there was none.
     pub received_since: Duration,
-    /// Since something was sent; at first since it began.
+    /// The time since data was last sent, or since the connection was opened if there was none.
     pub sent_since: Duration,
 }
 
-/// A view of a namespace's connections.
+/// A handle for listing the TCP connections of one network namespace.
 #[derive(Debug)]
 pub struct Connections {
     socket: Netlink,
 }
 
 impl Connections {
-    /// Of the namespace that is bound to a path.
+    /// Opens a handle for the namespace that is mounted at `path`.
     ///
     /// # Errors
-    /// [`Error::Netns`] if there is none; [`Error::Socket`].
+    /// Returns [`Error::Netns`] if the namespace does not exist, or [`Error::Socket`] if the netlink socket cannot be
+    /// opened.
     pub fn of(path: &Path) -> Result<Self, Error> {
         Ok(Self { socket: netns::within(path, Netlink::sockets)? })
     }
 
-    /// Those that others began, from outside of the namespace.
+    /// Returns the inbound connections from outside the namespace.
     ///
     /// # Errors
-    /// What the kernel refused.
+    /// Fails if the kernel rejects the query.
     pub fn look(&self) -> Result<Vec<Connection>, Error> {
         let mut listens = BTreeSet::new();
         let mut found = Vec::new();
@@ -73,7 +74,7 @@ impl Connections {
             };
             self.socket.query("connections", SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request, |_| {}, each)?;
         }
-        // Who has ended listens no more: what is left of its connections is told all the same.
+        // A process that has exited no longer listens, but its closing connections must still be reported.
         let begun_elsewhere = |(port, found): &(u16, Connection)| !found.open || listens.contains(port);
         Ok(found.into_iter().filter(begun_elsewhere).map(|(_, connection)| connection).collect())
     }

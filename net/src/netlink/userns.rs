@@ -1,6 +1,6 @@
-//! User namespaces, kept by binding them to files as [`netns`](super::netns) does, and network namespaces that belong to them.
+//! User namespaces and the network namespaces that they own, persisted by bind mounts as in [`netns`](super::netns).
 //!
-//! A process with several threads cannot enter a user namespace, so a child is made that does nothing else.
+//! A multithreaded process cannot enter a user namespace, so a helper child process is forked for this.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -13,12 +13,12 @@ use nix::mount::{MsFlags, mount};
 use super::netns;
 use crate::Error;
 
-/// Which user namespace.
+/// The user namespace that owns a new network namespace.
 #[derive(Debug, Clone, Copy)]
 pub enum Owner<'a> {
-    /// A new one with these ids.
+    /// A new user namespace with this ID mapping.
     New(&'a IdMap),
-    /// The one of this file.
+    /// The existing user namespace mounted at this path.
     Of(&'a Path),
 }
 
@@ -26,8 +26,8 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
     Error::Netns { step, path: path.into(), source: source.into() }
 }
 
-/// Makes a network namespace as [`netns::create`] does, and binds it to `netns` and the user namespace that it belongs to to
-/// `userns`. Both directories exist, neither file does.
+/// Creates a network namespace like [`netns::create`] and mounts it at `netns`. Mounts the user namespace that owns it
+/// at `userns`. Both parent directories must exist, and neither file may exist.
 pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error> {
     netns::claim(netns)?;
     let undo = |_: &Error| {
@@ -46,16 +46,16 @@ pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error
     .inspect_err(undo)
 }
 
-/// Opens a new user namespace, which ends with the file.
+/// Creates a user namespace that lives until the returned file is closed.
 pub fn open(map: &IdMap) -> io::Result<File> {
     let child = Child::make(Owner::New(map), false)?;
     File::open(format!("/proc/{}/ns/user", child.pid))
 }
 
-/// Whether files below `path` can be shown with these ids (mount_setattr(2), MOUNT_ATTR_IDMAP).
+/// Checks that `path` supports an ID-mapped mount with this mapping (mount_setattr(2), `MOUNT_ATTR_IDMAP`).
 ///
 /// # Errors
-/// What the kernel says if not.
+/// Returns the kernel's error if it does not.
 pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
     let namespace = open(map)?;
     let name = std::ffi::CString::new(path.as_os_str().as_encoded_bytes())?;
@@ -66,7 +66,7 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
         userns_fd: u64::try_from(namespace.as_raw_fd()).unwrap_or(u64::MAX),
     };
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
-    // SAFETY: names are terminated, `attr` is as long as is said, and the new descriptor is owned by nobody else.
+    // SAFETY: both strings are NUL-terminated, `size` is the size of `attr`, and the new descriptor has no other owner.
     unsafe {
         let tree = libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, name.as_ptr(), flags);
         let tree = libc::c_int::try_from(tree).ok().filter(|tree| *tree >= 0).ok_or_else(io::Error::last_os_error)?;
@@ -84,15 +84,15 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
     }
 }
 
-/// Removes a bound user namespace. One that is gone is no error.
+/// Unmounts a user namespace and removes its file. Succeeds if the file does not exist.
 pub fn remove(path: &Path) -> Result<(), Error> {
     netns::remove(path)
 }
 
-/// A process that holds namespaces until it is dropped.
+/// A helper process that keeps namespaces alive until it is dropped.
 struct Child {
     pid: libc::pid_t,
-    /// The child ends when this does.
+    /// The write end of a pipe. The child exits when it is closed.
     hold: Option<OwnedFd>,
 }
 
@@ -111,8 +111,8 @@ impl Child {
             held: held.as_raw_fd(),
             tell: tell.as_raw_fd(),
         };
-        // SAFETY: plain fork(2) without the C library's hooks: other threads may hold its locks. The child makes system calls
-        // only, on numbers that it was given, and ends by _exit(2).
+        // SAFETY: this is a raw fork that bypasses the C library's fork handlers, whose locks other threads may hold.
+        // The child only makes system calls on the descriptors that it was given, and exits with _exit(2).
         let pid = unsafe { libc::syscall(libc::SYS_clone, libc::SIGCHLD, 0, 0, 0, 0) };
         if pid == 0 {
             order.carry_out();
@@ -137,7 +137,7 @@ impl Child {
 
     fn write_map(&self, name: &str, ranges: &[IdRange]) -> io::Result<()> {
         let line = |range: &IdRange| format!("{} {} {}\n", range.container, range.host, range.count);
-        // The kernel takes it in one write.
+        // The kernel requires the whole mapping in a single write.
         let text: String = ranges.iter().map(line).collect();
         File::options().write(true).open(format!("/proc/{}/{name}", self.pid))?.write_all(text.as_bytes())
     }
@@ -155,8 +155,8 @@ impl Drop for Child {
         if self.pid <= 0 {
             return;
         }
-        // SAFETY: ends and waits for a child of this process that nobody else waits for. A child that was made at the same
-        // time has a copy of `hold`, so that this one's end would not end it; and that one's would wait for this.
+        // SAFETY: this kills and reaps a child of this process that no other code waits for. Closing `exit_tx` is not
+        // enough: children forked concurrently inherit each other's pipes, so each would wait for the other.
         unsafe {
             libc::kill(self.pid, libc::SIGKILL);
             libc::waitpid(self.pid, std::ptr::null_mut(), 0);
@@ -164,7 +164,7 @@ impl Drop for Child {
     }
 }
 
-/// What the child does, in numbers.
+/// The parameters for the helper process, as raw values that are safe to use after a fork.
 struct Order {
     joined: RawFd,
     network: bool,
@@ -174,11 +174,11 @@ struct Order {
 }
 
 impl Order {
-    /// Enters the namespaces, says how that went, and waits until nobody holds it any more.
+    /// Enters the namespaces, reports the errno to the parent, and exits once the parent closes the exit pipe.
     fn carry_out(&self) -> ! {
-        // SAFETY: system calls on descriptors of this process and on bytes of this frame.
+        // SAFETY: the system calls use only descriptors of this process and buffers on this stack frame.
         unsafe {
-            // Its own end of the pipe would keep it waiting.
+            // Close the inherited write end, or the read below would never see EOF.
             libc::close(self.hold);
             let network = if self.network { libc::CLONE_NEWNET } else { 0 };
             let entered = match self.joined {
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
-    /// NS_GET_USERNS (ioctl_ns(2)).
+    /// Returns the inode of the user namespace that owns the namespace at `path` (`NS_GET_USERNS`, ioctl_ns(2)).
     fn nsfs_owner(path: &Path) -> u64 {
         let file = File::open(path).unwrap();
         // SAFETY: the request takes no argument and returns a new descriptor.

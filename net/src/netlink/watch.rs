@@ -1,4 +1,4 @@
-//! Whether others change devices, addresses, routes or rules: the kernel tells who listens.
+//! Detects external changes to interfaces, addresses, routes and rules through rtnetlink notifications.
 
 use super::link::{IFF_UP, IFLA_IFNAME, LINK_HEADER_LEN, ROUTE_HEADER_LEN, ROUTE_PROTOCOL};
 use super::message::{attribute, messages, read_text, read_u32};
@@ -11,10 +11,10 @@ const DELLINK: u16 = 17;
 const DELADDR: u16 = 21;
 const DELROUTE: u16 = 25;
 const DELRULE: u16 = 33;
-/// `RTNLGRP_LINK`, then addresses, routes and rules of IPv4 and of IPv6.
+/// The multicast groups to subscribe to: `RTNLGRP_LINK`, then addresses, routes and rules for IPv4 and IPv6.
 const GROUPS: [u32; 7] = [1, 5, 7, 8, 9, 11, 19];
 
-/// Listens to what happens in the network namespace of the thread that opened it.
+/// Receives rtnetlink notifications for the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct Watch {
     socket: Netlink,
@@ -22,16 +22,17 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins to listen for what concerns this node.
+    /// Starts monitoring changes that affect the node with this key.
     pub fn open(key: &NodeKey) -> Result<Self, Error> {
         let groups = GROUPS.iter().fold(0, |groups, group| groups | 1 << (group - 1));
         Ok(Self { socket: Netlink::listening(groups)?, prefix: key.device_prefix() })
     }
 
-    /// Whether something of this node's may have gone since the last time; never waits.
+    /// Returns whether an interface, address, route or rule of this node may have been removed or set down since the
+    /// last call. Never blocks.
     pub fn has_news(&self) -> bool {
         let mut news = false;
-        // What was lost for want of room may have been anything.
+        // Notifications lost to a buffer overflow could have been anything, so they count as a change.
         let complete = self.socket.hear(|datagram| {
             news |= messages(datagram).any(|message| self.concerns(message.kind, message.payload));
         });
@@ -43,7 +44,7 @@ impl Watch {
             NEWLINK | DELLINK => {
                 let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
                 let name = attribute(attributes, IFLA_IFNAME).map(read_text).unwrap_or_default();
-                // All of a new device has changed; who makes it switches it on.
+                // A new interface reports all flags as changed. Ignore that, because its creator brings it up.
                 let changed = read_u32(payload, 12).filter(|changed| *changed != u32::MAX).unwrap_or_default();
                 let goes_down = read_u32(payload, 8).is_some_and(|flags| !flags & changed & IFF_UP != 0);
                 name.starts_with(&self.prefix) && (kind == DELLINK || goes_down)

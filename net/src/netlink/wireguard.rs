@@ -1,4 +1,4 @@
-//! The kernel's WireGuard (`linux/wireguard.h`), over generic netlink.
+//! Configures kernel WireGuard over generic netlink (`linux/wireguard.h`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +13,12 @@ use crate::Error;
 use crate::peers::Known;
 use crate::plan::Family;
 
-/// `GENL_ID_CTRL`, and its question for a family's number.
+/// `GENL_ID_CTRL`, and its command for looking up a family ID.
 const CONTROLLER: u16 = 0x10;
 const GET_FAMILY: u8 = 3;
 const GET_DEVICE: u8 = 0;
 const SET_DEVICE: u8 = 1;
-/// Generic messages begin with a command, a version and two bytes of nothing.
+/// Size of the generic netlink header: a command, a version and two reserved bytes.
 const HEADER_LEN: usize = 4;
 
 const DEVICE_INDEX: u16 = 1;
@@ -34,10 +34,10 @@ const PEER_RECEIVED: u16 = 7;
 const PEER_PREFIXES: u16 = 9;
 const REMOVE: u32 = 1;
 const REPLACE_PREFIXES: u32 = 2;
-/// Prefixes in one message, whose parts have 64 KiB at most.
+/// Maximum number of allowed IPs per message, because an attribute is limited to 64 KiB.
 const PREFIXES: usize = 1_000;
 
-/// A device whose packets the kernel encrypts.
+/// A kernel WireGuard interface.
 #[derive(Debug)]
 pub(crate) struct Device {
     socket: Netlink,
@@ -46,14 +46,14 @@ pub(crate) struct Device {
     index: u32,
 }
 
-/// Whom it speaks to, and under which key.
+/// The current configuration of a kernel WireGuard interface.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
-    /// The private key; `None`: none yet.
+    /// The private key, or `None` if none is set.
     pub(crate) secret: Option<[u8; 32]>,
-    /// Where it listens, UDP.
+    /// The UDP listen port.
     pub(crate) port: u16,
-    /// Its number, which no other device of its name has.
+    /// The interface index, which distinguishes the interface from a recreated one with the same name.
     index: u32,
     pub(crate) peers: Vec<Known>,
 }
@@ -66,7 +66,7 @@ fn key(value: &[u8]) -> Option<[u8; 32]> {
     value.try_into().ok().filter(|key| *key != [0; 32])
 }
 
-/// An address as the kernel's structures have it.
+/// Encodes an address as a `struct sockaddr_in` or `struct sockaddr_in6`.
 fn socket_address(address: SocketAddr) -> Vec<u8> {
     let family = link::family_number(Family::of(address.ip()));
     let mut bytes = u16::from(family).to_ne_bytes().to_vec();
@@ -82,7 +82,7 @@ fn socket_address(address: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-/// The same, read.
+/// Decodes a `struct sockaddr_in` or `struct sockaddr_in6`.
 fn read_address(bytes: &[u8]) -> Option<SocketAddr> {
     let port = u16::from_be_bytes(bytes.get(2..4)?.try_into().ok()?);
     let address = match bytes.len() {
@@ -119,7 +119,7 @@ fn prefix(a: &mut Attributes, prefix: IpSubnet) {
     });
 }
 
-/// The same, read.
+/// Decodes one entry of a peer's allowed IPs.
 fn read_prefix((_, prefix): (u16, &[u8])) -> Option<IpSubnet> {
     let address = attribute(prefix, 2)?;
     let four = <[u8; 4]>::try_from(address).map(IpAddr::from);
@@ -128,7 +128,7 @@ fn read_prefix((_, prefix): (u16, &[u8])) -> Option<IpSubnet> {
 }
 
 impl Device {
-    /// The device of this name, if it is one of these.
+    /// Looks up an interface by name. Returns `None` unless it exists and is a kernel WireGuard interface.
     pub(crate) fn find(name: &str) -> Result<Option<Self>, Error> {
         let socket = Netlink::generic()?;
         let mut family = None;
@@ -161,20 +161,20 @@ impl Device {
         }
     }
 
-    /// Whether it is there still, and no other one of its name.
+    /// Returns whether the interface still exists and has not been replaced by another one with the same name.
     pub(crate) fn is_there(&self) -> bool {
         let found = Netlink::route().and_then(|socket| link::find(&socket, &self.name));
         found.is_ok_and(|found| found.is_some_and(|link| link.index == self.index))
     }
 
-    /// Sets the length of its largest packet.
+    /// Sets the MTU of the interface.
     pub(crate) fn set_mtu(&self, mtu: u32) -> Result<(), Error> {
         let mut batch = Batch::default();
         link::set_mtu(&mut batch, self.index, mtu);
         Netlink::route()?.execute(&batch, &[])
     }
 
-    /// What it has now.
+    /// Reads the current configuration and peers from the kernel.
     pub(crate) fn held(&self) -> Result<Held, Error> {
         let mut held = Held::default();
         let name = |a: &mut Attributes| a.text(DEVICE_NAME, &self.name);
@@ -186,7 +186,8 @@ impl Device {
             let peers = attribute(answer, PEERS).into_iter().flat_map(attributes);
             for peer in peers.filter_map(|(_, peer)| known(peer)) {
                 match held.peers.last_mut().filter(|last| last.key == peer.key) {
-                    // One whose prefixes don't fit goes on in the next message, with nothing but them.
+                    // If a peer's allowed IPs do not fit in one message, the next message repeats the peer with only
+                    // the remaining ones.
                     Some(last) => last.prefixes.extend(peer.prefixes),
                     None => held.peers.push(peer),
                 }
@@ -202,7 +203,7 @@ impl Device {
         });
     }
 
-    /// Gives it a key and has it listen.
+    /// Sets the private key and the UDP listen port.
     pub(crate) fn open(&self, secret: &[u8; 32], port: u16) -> Result<(), Error> {
         let mut batch = Batch::default();
         self.set(&mut batch, format!("have the kernel listen at UDP port {port}"), |a| {
@@ -224,7 +225,8 @@ impl Device {
         });
     }
 
-    /// Speaks to a peer about these prefixes; `endpoint` where it is not to be left where it was last heard of.
+    /// Adds or updates a peer and replaces its allowed IPs. If `endpoint` is `None`, the peer keeps its last observed
+    /// endpoint.
     pub(crate) fn set_peer(
         &self,
         key: MeshKey,
@@ -246,7 +248,7 @@ impl Device {
         self.socket.execute(&batch, &[])
     }
 
-    /// Speaks to it no more.
+    /// Removes the peer with this public key.
     pub(crate) fn remove_peer(&self, key: MeshKey) -> Result<(), Error> {
         let mut batch = Batch::default();
         self.peer(&mut batch, "remove", key, REMOVE, |_| {});
@@ -254,7 +256,8 @@ impl Device {
     }
 }
 
-/// Gives a device the address that clients' packets between nodes bear, and the way to those of the others.
+/// Adds this node's inner address, which is used for published-port traffic between nodes, to an interface. Its /64
+/// prefix also provides the route to the inner addresses of other nodes.
 pub(crate) fn add_inner_address(device: &str, address: IpAddr) -> Result<(), Error> {
     const PREFIX: u8 = 64;
     let socket = Netlink::route()?;

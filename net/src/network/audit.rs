@@ -1,4 +1,4 @@
-//! The kernel compared with what this node has left there, and put right.
+//! Detects and repairs drift between the kernel and the state that this node configured.
 
 use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
@@ -8,8 +8,8 @@ use crate::plan::{AttachmentPlan, Difference, Family, NetworkPlan, NodePlan, Obs
 use crate::{Error, netlink, nft};
 
 impl Network {
-    /// Whether others may have changed something of this node's since it was last compared. It costs microseconds, and never
-    /// waits.
+    /// Returns whether another process may have changed this node's network state since the last comparison. Takes
+    /// microseconds and never blocks.
     pub fn may_have_drifted(&self) -> bool {
         let known = match &*self.loaded() {
             Some(loaded) => loaded.generation,
@@ -19,7 +19,7 @@ impl Network {
         has_news || known.is_none() || nft::generation().ok() != known
     }
 
-    /// What listens for changes; it begins to with the first call, where it can.
+    /// Locks the netlink monitor, and tries to start it if it is not running yet.
     pub(super) fn watch(&self) -> MutexGuard<'_, Option<netlink::Watch>> {
         let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
         if watch.is_none() {
@@ -28,15 +28,16 @@ impl Network {
         watch
     }
 
-    /// What others have changed of what this node has in the kernel, as far as this plan still wants it. Changes nothing there.
+    /// Returns the external changes to the parts of this node's kernel state that `plan` still needs. Does not modify
+    /// the kernel state.
     pub fn compare(&self, plan: &NodePlan) -> Result<Vec<Difference>, Error> {
         let mut differences = self.drift(plan, &netlink::observe(&self.node_key)?);
         differences.extend(self.altered_tables()?);
         Ok(differences)
     }
 
-    /// Compares the kernel with what this node has left there, puts right what others have changed, and applies the plan. What is
-    /// within containers' namespaces is theirs.
+    /// Detects and repairs external changes to this node's kernel state, then applies the plan. Changes inside
+    /// container namespaces are left alone.
     pub fn audit(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
         let found = netlink::observe(&self.node_key)?;
@@ -46,7 +47,7 @@ impl Network {
         }
         let mut passing = Report::default();
         let known = self.loaded().as_ref().map(|loaded| loaded.generation);
-        // Nothing tells when iptables-legacy changes its tables.
+        // Changes by iptables-legacy are not signalled, so its tables are always checked.
         if known.is_some_and(|known| known != nft::generation().ok() || nft::has_legacy_tables()) {
             self.pass(&mut passing);
             let altered = self.altered_tables()?;
@@ -63,12 +64,12 @@ impl Network {
         Ok(report)
     }
 
-    /// Devices, addresses, routes and parameters that are not as they were left.
+    /// Returns the interfaces, addresses, routes and sysctls that differ from the state this process configured.
     fn drift(&self, plan: &NodePlan, found: &Observed) -> Vec<Difference> {
         let plan = &*self.on_this_host(plan);
         let left = self.observed.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(left) = left else { return Vec::new() };
-        // A container that has begun another run has devices that are still to be made.
+        // Skip restarted containers, whose new interfaces have not been created yet.
         let is_set_up = |on: &&AttachmentPlan| self.attached().get(&plan.device(on)).is_some_and(|(of, _)| of == *on);
         let attachments: Vec<_> = plan.attachments.iter().filter(is_set_up).cloned().collect();
         let wanted = NodePlan { attachments, ..plan.clone() };
@@ -100,7 +101,8 @@ impl Network {
         all
     }
 
-    /// What is not as it was loaded in this node's tables. Where all is, nothing is read again before anybody's next transaction.
+    /// Returns the differences between this node's nftables tables and the loaded rules. If there are none, the tables
+    /// are not read again until the nftables generation changes.
     fn altered_tables(&self) -> Result<Vec<Difference>, Error> {
         let mut loaded = self.loaded();
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(Vec::new()) };
@@ -115,14 +117,15 @@ impl Network {
             all.extend(wanted.differences(&nft::Listing::read(ruleset)?, ruleset));
         }
         if nft::generation()? != generation {
-            // Half of it may be from before a change, half from behind it: the next audit looks again.
+            // The tables changed while being read, so the result may be inconsistent. The next drift check reads them
+            // again.
             return Ok(Vec::new());
         }
         loaded.generation = all.is_empty().then_some(generation);
         Ok(all.into_iter().map(|what| Difference { part: Part::Filter, what }).collect())
     }
 
-    /// Has everything set up again that may not be whole.
+    /// Discards the cached configuration of everything that may be damaged, so that it is set up again.
     fn doubt(&self, found: &Observed) {
         let is_whole = |device: &String, on: &AttachmentPlan, network: &NetworkPlan| match network.link {
             model::Link::Routed => on.addresses.iter().all(|address| found.at.get(address) == Some(device)),
@@ -137,7 +140,8 @@ impl Network {
     }
 }
 
-/// Whether a container has its device on a network of the host's, where no device on the host would tell; on others it is taken to.
+/// Returns whether a container still has its macvlan or ipvlan interface. Always returns `true` for other network
+/// drivers, whose interfaces are checked on the host.
 fn is_inside(on: &AttachmentPlan, network: &NetworkPlan) -> bool {
     network.meets_host() || netlink::has_device_inside(&on.netns, &on.interface).unwrap_or(true)
 }

@@ -1,4 +1,4 @@
-//! Further containers beside those of the plan in force, which are not looked at.
+//! Adds containers to the applied plan incrementally, without examining the existing containers.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -9,15 +9,16 @@ use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
 use crate::ruleset::{Flow, FlowGuards, Ruleset, SetDelta, Sight};
 use crate::{Error, netlink, nft};
 
-/// Whether a further port adds to the tables of a plan what it would have by itself. The first one brings rules, and while a task of another
-/// node drains, each counts among those that lead there.
+/// Returns whether a port can be added to the tables of `plan` just by adding its own set elements. That is not the
+/// case for the first port, which also adds rules. Nor is it while a task on another node is draining, because every
+/// port then counts as forwarding to that node.
 pub(super) fn takes_ports(plan: &NodePlan) -> bool {
     let is_away = |address| plan.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(address));
     !plan.ports.is_empty() && !plan.draining.iter().any(is_away)
 }
 
 impl Loaded {
-    /// Its tables as they would be with nothing but this part of a plan.
+    /// Builds each loaded table as it would be if the plan contained only `part`.
     fn tables_of(&self, part: &NodePlan) -> Vec<Ruleset> {
         let table = |sight: &Sight| match *sight {
             Sight::Host(family) => Ruleset::of(family, part),
@@ -26,8 +27,8 @@ impl Loaded {
         self.tables.keys().map(table).collect()
     }
 
-    /// Takes in a part with [its tables](Self::tables_of), and tells what is new to each; `None`, and unchanged, where there is more to it
-    /// than further elements.
+    /// Merges `part` and [its tables](Self::tables_for) into the loaded state, and returns the new elements of each
+    /// table. Returns `None` and changes nothing if `part` needs more than new set elements.
     fn add<'a>(&mut self, part: &NodePlan, tables: &'a [Ruleset]) -> Option<Vec<Vec<SetDelta<'a>>>> {
         if part.attachments.iter().flat_map(|on| &on.addresses).any(|address| self.guards.knows(address)) {
             return None;
@@ -41,9 +42,9 @@ impl Loaded {
         Some(changes)
     }
 
-    /// Cuts the flows that had come to the ports of a part before it was [added](Self::add).
+    /// Deletes conntrack entries for the ports of `part` that were created before it was [added](Self::add).
     fn cut_flows_to(&self, part: &NodePlan) -> Result<(), Error> {
-        // There seldom is one, and to list the host's addresses is to look at every container's device.
+        // List the host's addresses lazily. Such flows are rare, and the listing visits every container's interface.
         let (new, local) = (FlowGuards::of(part), OnceCell::new());
         let is_stale = |flow: Flow| {
             let local = || local.get_or_init(netlink::local_addresses).as_ref();
@@ -60,11 +61,13 @@ impl Loaded {
 }
 
 impl Network {
-    /// Does what [`apply`](Self::apply) would with the plan that was applied last and these further containers, which that plan does not
-    /// have, on these of its networks and with these ports. Unless it says that it has, the whole plan is to be applied.
+    /// Adds new containers to the last applied plan, with the same result as [`apply`](Self::apply). `networks` must be
+    /// networks of that plan, and `attachments` and `ports` must be new.
+    ///
+    /// Unless this returns `Ok(true)`, the caller must apply the whole plan.
     ///
     /// # Errors
-    /// What is invalid, or what the kernel refused.
+    /// Fails if the additions are invalid or the kernel rejects a request.
     pub fn join(
         &self,
         networks: Vec<NetworkPlan>,
@@ -79,12 +82,12 @@ impl Network {
             netlink::enable_forwarding(Family::V6)?;
         }
         let is_taken = |on: &AttachmentPlan| self.attached().contains_key(&part.device(on));
-        // The table first: a device must never be up before the rules that hold it.
+        // Load the rules first. An interface must never be up before the rules that restrict it.
         if part.attachments.iter().any(is_taken) || !self.load_more(part)? {
             return Ok(false);
         }
         let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
-        // After a failure the kernel is looked at before the next change.
+        // After a failure, read the kernel state again before the next change.
         let Some(mut observed) = slot.take() else { return Ok(false) };
         for attachment in &part.attachments {
             let Some(network) = part.network(attachment.network) else { continue };
@@ -100,11 +103,11 @@ impl Network {
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(false) };
         let tables = loaded.tables_of(part);
         let Some(changes) = loaded.add(part, &tables) else { return Ok(false) };
-        // It is not believed before the kernel has it.
+        // Mark the cached rules as stale until the kernel has accepted the change.
         loaded.current = false;
         let commits = nft::commits();
         nft::change(tables.iter().zip(changes))?;
-        // Whoever else has changed something since may have changed this.
+        // If another process has committed a transaction since, it may have changed these tables.
         let ours = loaded.generation.map(|known| known.wrapping_add(nft::commits().wrapping_sub(commits)));
         loaded.generation = ours.filter(|ours| nft::generation().ok() == Some(*ours));
         loaded.cut_flows_to(part)?;
@@ -124,7 +127,7 @@ mod tests {
     use super::*;
     use crate::plan::{Observed, sample};
 
-    /// All four tables, whatever this host has.
+    /// Builds all four tables for a plan, regardless of what this host supports.
     fn whole(before: Option<&Loaded>, plan: &NodePlan) -> Loaded {
         let table = |sight| {
             let before = before.map(|before| &before.tables[&sight]);
@@ -144,7 +147,7 @@ mod tests {
         }
     }
 
-    /// Container `c` alone on a network, with the addresses of that number.
+    /// Builds a partial plan with only container `c` on `network`, using address `number` of each subnet.
     fn part(plan: &NodePlan, network: &NetworkPlan, c: u8, number: u8) -> NodePlan {
         let mut on = sample::attachment(c, 1, "eth0");
         (on.network, on.mac) = (network.id, Some([2, 0, 0, 0, 0, c % 2]));
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!((10..100).filter(|&c| adds(part(&plan, &plan.networks[0], c, c))).count(), 64 - 4);
     }
 
-    /// Its ports would be led to the other node.
+    /// Otherwise the container's ports would be forwarded to the other node.
     #[test]
     fn the_address_of_a_task_at_another_node_takes_the_whole_plan() {
         let plan = sample::crossing_plan();
@@ -175,7 +178,7 @@ mod tests {
         assert!(loaded.add(&part, &tables).is_none());
     }
 
-    /// Ports that lead nowhere yet; the samples have some of their numbers.
+    /// Generates published ports without backends. Some port numbers collide with those of the sample plans.
     fn ports() -> impl Strategy<Value = Vec<PortPlan>> {
         let protocols = select(vec![Protocol::Tcp, Protocol::Udp, Protocol::Sctp]);
         let at = (protocols, 8077u16..8085, select(vec!["", "", "0.0.0.0", "::", "192.0.2.1"]));

@@ -1,4 +1,4 @@
-//! What the host has by other means than this node's: networks must not take it over.
+//! Detects conflicts between this node's networks and the subnets that the host already uses.
 
 use std::sync::PoisonError;
 
@@ -8,30 +8,29 @@ use super::Network;
 use crate::plan::{Family, NetworkPlan, SubnetPlan};
 use crate::{Error, netlink};
 
-/// A network that has addresses which the host has by other means.
+/// A network whose subnet overlaps a subnet that the host already uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overlap {
-    /// Which network.
     pub network: NetworkId,
-    /// Its name.
+    /// The name of the network.
     pub name: String,
-    /// Its subnet.
+    /// The subnet of the network.
     pub subnet: IpSubnet,
-    /// What the host has.
+    /// The host subnet that is overlapped.
     pub other: IpSubnet,
-    /// By which device.
+    /// The interface of the host subnet.
     pub device: String,
 }
 
-/// Subnets that a host has, each with its device.
+/// Subnets that the host uses, each with the name of its interface.
 pub type Routed = Vec<(IpSubnet, String)>;
 
 impl Network {
-    /// The networks among these that are still to come to this host, and would take something over there. One that is
-    /// there stays: its containers run.
+    /// Returns the overlaps with host subnets of the `networks` that are not yet set up on this host. Existing networks
+    /// are skipped, because their containers are running.
     ///
     /// # Errors
-    /// If the kernel can't be asked.
+    /// Fails if the kernel state cannot be read.
     pub fn obstacles(&self, networks: &[NetworkPlan]) -> Result<Vec<Overlap>, Error> {
         let new = self.to_come(networks)?;
         if new.is_empty() {
@@ -40,11 +39,11 @@ impl Network {
         Ok(overlaps(new.into_iter(), &netlink::foreign_subnets(&self.node_key)?))
     }
 
-    /// The networks among these that are still to come to this host, and have IPv6, which it has not. One that was there before IPv6 was
-    /// switched off stays.
+    /// Returns the `networks` that need IPv6 and are not yet set up, if IPv6 is disabled on this host. Networks set up
+    /// before IPv6 was disabled are skipped.
     ///
     /// # Errors
-    /// If the kernel can't be asked.
+    /// Fails if the kernel state cannot be read.
     pub fn without_ipv6<'a>(&self, networks: &'a [NetworkPlan]) -> Result<Vec<&'a NetworkPlan>, Error> {
         if netlink::has_ipv6() {
             return Ok(Vec::new());
@@ -53,7 +52,7 @@ impl Network {
         Ok(new.filter(|network| network.side(Family::V6).is_some()).collect())
     }
 
-    /// Those that are not on this host yet.
+    /// Returns the `networks` that are not yet set up on this host.
     fn to_come<'a>(&self, networks: &'a [NetworkPlan]) -> Result<Vec<&'a NetworkPlan>, Error> {
         let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
         let observed = match slot.take() {
@@ -69,11 +68,11 @@ impl Network {
         Ok(new)
     }
 
-    /// What of the host's these networks lie over, which are there; and the rest of what the host has, each subnet with
-    /// its device.
+    /// Returns the overlaps between the existing `networks` and host subnets, and the parts of the host subnets that
+    /// lie outside those networks.
     ///
     /// # Errors
-    /// If the kernel can't be asked.
+    /// Fails if the kernel state cannot be read.
     pub fn surroundings(&self, networks: &[NetworkPlan]) -> Result<(Vec<Overlap>, Routed), Error> {
         let foreign = netlink::foreign_subnets(&self.node_key)?;
         let overlaps = overlaps(on_host(networks), &foreign);
@@ -86,7 +85,7 @@ impl Network {
     }
 }
 
-/// What of a subnet lies in none of these, in the largest parts that there are.
+/// Returns the parts of `subnet` that lie outside all of `others`, as the largest possible subnets.
 fn without(subnet: IpSubnet, others: &[IpSubnet]) -> Vec<IpSubnet> {
     let mut overlapping = others.iter().filter(|other| other.overlaps(&subnet)).peekable();
     if overlapping.peek().is_none() {
@@ -99,7 +98,8 @@ fn without(subnet: IpSubnet, others: &[IpSubnet]) -> Vec<IpSubnet> {
     halves.flat_map(|half| without(half, others)).collect()
 }
 
-/// What lies on a device of the host is in that device's own network, and takes nothing over.
+/// Returns the networks that the host routes. Macvlan and ipvlan networks share the subnet of their parent interface,
+/// so they cannot conflict with it.
 fn on_host(networks: &[NetworkPlan]) -> impl Iterator<Item = &NetworkPlan> {
     networks.iter().filter(|network| network.meets_host())
 }

@@ -1,8 +1,9 @@
-//! Has clients learn that their connection was cut, though they have nothing to say.
+//! Resets the clients of TCP connections whose conntrack entries were deleted.
 //!
-//! Who waits for an answer sends nothing, and would wait on. On SYN and ACK a client says how far its connection is (RFC 5961,
-//! section 4.2). That packet is led anew, to somebody who knows of no such connection or to nobody, and what comes back is a reset
-//! that fits. Connection tracking takes SYN and ACK for the beginning of nothing, and lets them pass as they are.
+//! A client that is waiting for a response sends nothing, so it would never notice. A SYN-ACK makes it send a challenge
+//! ACK with its current sequence numbers (RFC 5961, section 4.2). That ACK is routed as a new flow, either to a host
+//! that does not know the connection or to no backend, and the reply is a valid RST. Conntrack does not start a
+//! connection from a SYN-ACK and passes it unchanged.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -11,12 +12,12 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use super::encode::{octets, protocol_number};
 use crate::mesh::packet::checksum;
 
-/// Sends that to each client, in the name of who it speaks with. Where it does not come through the client's next packet has the
-/// same effect.
+/// Sends a SYN-ACK to the client of each `(client, server)` pair, with the server's address as the source. If it is
+/// lost, the client's next packet triggers the reset instead.
 pub(super) fn send(connections: &[(SocketAddr, SocketAddr)]) {
     let Some((client, _)) = connections.first() else { return };
     let domain = if client.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    // raw(7): with this protocol packets have their own header.
+    // With `IPPROTO_RAW`, the caller supplies the IP header (raw(7)).
     let socket = match socket(domain, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw) {
         Ok(socket) => UdpSocket::from(socket),
         Err(error) => return tracing::debug!(%error, "clients of connections that were cut are not told"),
@@ -28,19 +29,19 @@ pub(super) fn send(connections: &[(SocketAddr, SocketAddr)]) {
     }
 }
 
-/// SYN and ACK, with whatever numbers.
+/// Builds a SYN-ACK packet. The sequence numbers do not matter.
 fn packet(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
     const FLAGS: u8 = 2 | 16;
     let protocol = protocol_number(model::Protocol::Tcp);
     let mut segment = [0; 20];
     segment[..2].copy_from_slice(&from.port().to_be_bytes());
     segment[2..4].copy_from_slice(&to.port().to_be_bytes());
-    segment[12..14].copy_from_slice(&[5 << 4, FLAGS]); // five words of header
+    segment[12..14].copy_from_slice(&[5 << 4, FLAGS]); // header length: five 32-bit words
     let addresses = [octets(from.ip()), octets(to.ip())].concat();
     let sum = checksum::sum(&segment, checksum::pseudo_header(&addresses, protocol, segment.len()));
     segment[16..18].copy_from_slice(&checksum::finish(sum, false));
     let header: &[u8] = match from {
-        // The kernel sees to length and checksum.
+        // The kernel fills in the length and the checksum.
         SocketAddr::V4(_) => &[0x45, 0, 0, 0, 0, 0, 0, 0, 64, protocol, 0, 0],
         SocketAddr::V6(_) => &[0x60, 0, 0, 0, 0, segment.len() as u8, protocol, 64],
     };
@@ -57,7 +58,7 @@ mod tests {
             let packet = packet(from.parse().unwrap(), to.parse().unwrap());
             assert_eq!(packet.len(), header + 20);
             let (addresses, segment) = (&packet[header - if header == 20 { 8 } else { 32 }..header], &packet[header..]);
-            // A sum that holds the checksum is all ones.
+            // A sum that includes a valid checksum folds to all ones.
             let sum = checksum::sum(segment, checksum::pseudo_header(addresses, 6, segment.len()));
             assert_eq!(checksum::fold(sum), 0xffff);
             assert_eq!((&segment[..4], segment[13]), (&[0, 80, 0x9c, 0x40][..], 0x12));

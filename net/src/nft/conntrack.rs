@@ -1,4 +1,4 @@
-//! The kernel's connection table: deleting entries (`linux/netfilter/nfnetlink_conntrack.h`).
+//! Deletes entries from the conntrack table (`linux/netfilter/nfnetlink_conntrack.h`).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,22 +23,22 @@ const STATUS: u16 = 3;
 const PROTOCOL_INFO: u16 = 4;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
-/// `IPS_SEEN_REPLY`: packets have gone both ways.
+/// `IPS_SEEN_REPLY`: packets have been seen in both directions.
 const ANSWERED: u8 = 1 << 1;
 /// `CTA_PROTOINFO_TCP`.
 const TCP: u16 = 1;
 /// `CTA_PROTOINFO_SCTP`.
 const SCTP: u16 = 3;
 
-/// What names an entry to the kernel.
+/// The attributes that identify a conntrack entry in a delete request.
 struct Entry {
     original: Vec<u8>,
     id: Option<Vec<u8>>,
     zone: Option<Vec<u8>>,
 }
 
-/// Deletes the entries of a family that are stale; returns how many. Clients of TCP connections learn of it. Works on the calling
-/// thread's network namespace.
+/// Deletes the conntrack entries of a family for which `is_stale` returns `true`, and returns their number. Clients of
+/// established TCP connections are reset. Operates on the calling thread's network namespace.
 pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Result<usize, Error> {
     let header = generic(number(Sight::Host(family)), 0);
     let socket = Netlink::netfilter()?;
@@ -72,13 +72,13 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
             }
         });
     }
-    // An entry may end by itself between listing and deleting.
+    // An entry may expire between listing and deletion.
     socket.execute(&batch, &[libc::ENOENT])?;
     challenge::send(&standing);
     Ok(stale.len())
 }
 
-/// How many connections the table has, and how many it has room for; `None` where the kernel has none.
+/// Returns the current and maximum number of conntrack entries, or `None` if the kernel has no conntrack table.
 pub fn connections() -> Option<(u64, u64)> {
     let number = |name: &str| {
         let text = std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?;
@@ -87,7 +87,7 @@ pub fn connections() -> Option<(u64, u64)> {
     Some((number("count")?, number("max")?))
 }
 
-/// An entry that may be cut.
+/// Parses a conntrack entry. Returns `None` if its protocol or state means that it never needs to be deleted.
 fn flow(attributes: &[u8]) -> Option<Flow> {
     let original = attribute(attributes, TUPLE_ORIG)?;
     let reply = attribute(attributes, TUPLE_REPLY)?;
@@ -116,7 +116,8 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
     })
 }
 
-/// Of `enum tcp_conntrack`. In `TIME_WAIT`, where most entries are, the next SYN begins anew.
+/// Converts an `enum tcp_conntrack` state. Returns `None` for `TIME_WAIT`, the state of most entries, because the next
+/// SYN starts a new connection anyway.
 const fn tcp_stage(state: u8) -> Option<Stage> {
     match state {
         2..=3 => Some(Stage::Stands), // SYN_RECV, ESTABLISHED
@@ -126,7 +127,7 @@ const fn tcp_stage(state: u8) -> Option<Stage> {
     }
 }
 
-/// Of `enum sctp_conntrack`.
+/// Converts an `enum sctp_conntrack` state.
 const fn sctp_stage(state: u8) -> Option<Stage> {
     match state {
         1 => Some(Stage::Reset),      // CLOSED
@@ -136,12 +137,13 @@ const fn sctp_stage(state: u8) -> Option<Stage> {
     }
 }
 
-/// Who has begun a connection.
+/// Returns the client address and port from the original tuple of a connection.
 fn client(original: &[u8]) -> Option<SocketAddr> {
     Some(SocketAddr::new(address(original, 1)?, be16(attribute(attribute(original, TUPLE_PROTO)?, 2)?)?))
 }
 
-/// The source (1) or destination (2) of a tuple: `CTA_IP_V4_SRC` and so on; those of IPv6 follow with the same distance.
+/// Returns the source (`which` = 1) or destination (`which` = 2) address of a tuple. These numbers are `CTA_IP_V4_SRC`
+/// and `CTA_IP_V4_DST`, and the IPv6 attributes are two higher.
 fn address(tuple: &[u8], which: u16) -> Option<IpAddr> {
     let addresses = attribute(tuple, TUPLE_IP)?;
     if let Some(value) = attribute(addresses, which) {

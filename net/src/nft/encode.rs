@@ -1,4 +1,4 @@
-//! Tables, sets, chains and rules as messages.
+//! Encodes nftables tables, sets, chains and rules as netlink messages.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,7 @@ const ELEMENT_INTERVAL_END: u32 = 1;
 /// `NFT_DATA_VERDICT`.
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 const NFT_JUMP: i32 = -3;
-/// Elements in one message: with at most 100 bytes each they stay below an attribute's 64 KiB.
+/// Number of set elements per message. At up to 100 bytes each, they stay below the 64 KiB limit of an attribute.
 const CHUNK: usize = 500;
 /// `NFTNL_UDATA_RULE_COMMENT`.
 pub(super) const RULE_COMMENT: u8 = 0;
@@ -34,18 +34,19 @@ pub(super) const RULE_COMMENT: u8 = 0;
 const CHAIN_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_SET_COMMENT`.
 const SET_COMMENT: u8 = 7;
-/// Bytes of the longest comment that `nft` takes.
+/// Maximum length in bytes of a comment that `nft` accepts.
 const COMMENT_LEN: usize = 127;
 /// `IFNAMSIZ`.
 pub(super) const IFNAME_LEN: usize = 16;
 
-/// Adds a whole table; `flags` are more ones for the table itself.
+/// Adds a table with all its contents. `flags` are extra netlink flags for the message that creates the table.
 pub(super) fn table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
     add_table(batch, ruleset, flags);
     fill(batch, ruleset, &[]);
 }
 
-/// Makes a table that has these names the ruleset's, within the chains that it has and with the sets that are staying.
+/// Updates a table in place to match `ruleset`. `existing` lists its current chains and sets. Chains that are still
+/// needed and the sets in `retained` are kept.
 pub(super) fn within(batch: &mut Batch, ruleset: &Ruleset, there: &Names, staying: &[SetDelta<'_>]) {
     let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
     add_table(batch, ruleset, 0);
@@ -70,15 +71,15 @@ fn add_table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
     let label = format!("add table {} {}", word(ruleset.sight), ruleset.table);
     batch.message(label, NEWTABLE, NLM_F_CREATE | flags, &generic(number(ruleset.sight), 0), |a| {
         a.text(TABLE_NAME, &ruleset.table);
-        a.be32(2, 0); // flags: not dormant, whatever it was
+        a.be32(2, 0); // table flags: clear the dormant flag if it was set
     });
 }
 
-/// Adds chains, sets and rules. A chain that is there stays as it is.
+/// Adds the chains, sets and rules of a table. Existing chains are not recreated.
 fn fill(batch: &mut Batch, ruleset: &Ruleset, staying: &[SetDelta<'_>]) {
     let (family, table) = (ruleset.sight.family(), ruleset.table.as_str());
     let header = generic(number(ruleset.sight), 0);
-    // Verdict maps name chains, rules name sets: all chains, then all sets, then what refers to them.
+    // Verdict maps refer to chains and rules refer to sets, so add chains first, then sets, then rules.
     let comment = |name: &String, kind| ruleset.comments.get(name).map(|text| user_data(kind, text));
     for chain in &ruleset.chains {
         add_chain(batch, &header, table, chain, comment(&chain.name, CHAIN_COMMENT));
@@ -105,7 +106,8 @@ fn fill(batch: &mut Batch, ruleset: &Ruleset, staying: &[SetDelta<'_>]) {
     }
 }
 
-/// A field of what the kernel only keeps, as `nft` reads it: type, length and a text that ends with a zero.
+/// Encodes a user data field, which the kernel only stores. The format is the one that `nft` reads: type, length and a
+/// NUL-terminated string.
 pub(super) fn user_data(kind: u8, text: &str) -> Vec<u8> {
     let text = text.as_bytes().get(..COMMENT_LEN).unwrap_or(text.as_bytes());
     [&[kind, text.len() as u8 + 1], text, &[0]].concat()
@@ -131,7 +133,7 @@ fn add_chain(batch: &mut Batch, header: &[u8], table: &str, chain: &Chain, comme
     });
 }
 
-/// Chain type, hook number and priority (`linux/netfilter_ipv4.h`).
+/// Returns the chain type, hook number and priority of a hook (`linux/netfilter_ipv4.h`).
 const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
     match hook {
         Hook::RawPrerouting | Hook::Ports => ("filter", 0, -300),
@@ -143,7 +145,8 @@ const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
         Hook::RouteAfterDnat => ("route", 3, -90),
         Hook::ManglePostrouting => ("filter", 4, -150),
         Hook::FilterInput => ("filter", 1, 0),
-        // Before conntrack confirms the connection, which for IPv6 is at `i32::MAX - 1`: a confirmed one is never translated.
+        // Run before conntrack confirms the connection, which for IPv6 happens at `i32::MAX - 1`. A confirmed
+        // connection is never translated.
         Hook::LastInput => ("filter", 1, i32::MAX - 2),
         Hook::FilterForward => ("filter", 2, 0),
         Hook::NatOutput => ("nat", 3, -100),
@@ -164,7 +167,7 @@ fn add_set(
     let is_map = !set.value.is_empty();
     let length = |types: &[Type]| match types {
         [one] => width(family, *one),
-        // Each part begins at a multiple of four bytes.
+        // Each field of a concatenation is aligned to 4 bytes.
         all => all.iter().map(|part| width(family, *part).next_multiple_of(4)).sum(),
     };
     batch.message(format!("add set {}", set.name), NEWSET, NLM_F_CREATE, header, |a| {
@@ -187,7 +190,8 @@ fn add_set(
     });
 }
 
-/// nft's number of a type; a concatenation has six bits a part. The kernel only keeps it, for `nft list`.
+/// Returns the `nft` data type ID, with six bits per field for a concatenation. The kernel only stores it, for `nft
+/// list`.
 fn type_number(family: Family, types: &[Type]) -> u32 {
     let address = match family {
         Family::V4 => 7,
@@ -204,7 +208,7 @@ fn type_number(family: Family, types: &[Type]) -> u32 {
     })
 }
 
-/// Bytes of a part.
+/// Returns the size in bytes of one field of a set key or value.
 const fn width(family: Family, part: Type) -> u32 {
     match part {
         Type::IfName | Type::Verdict => IFNAME_LEN as u32,
@@ -216,7 +220,7 @@ const fn width(family: Family, part: Type) -> u32 {
     }
 }
 
-/// Changes elements of sets.
+/// Adds the messages that remove and add set elements.
 pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<'_>]) {
     let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
     for change in changes {
@@ -269,7 +273,8 @@ pub(super) fn add_element(a: &mut Attributes, element: &Element) {
     });
 }
 
-/// A prefix is the element where it begins and one, marked as end, behind it (unless it ends with the address space).
+/// Adds a prefix to an interval set as two elements: its first address, and an end marker just past its last address.
+/// The marker is omitted if the prefix reaches the end of the address space.
 fn add_prefix(a: &mut Attributes, subnet: IpSubnet) {
     a.nest(1, |a| a.nest(1, |a| a.bytes(1, &octets(subnet.network()))));
     let behind = match subnet.network() {
@@ -286,7 +291,7 @@ fn add_prefix(a: &mut Attributes, subnet: IpSubnet) {
     }
 }
 
-/// An address as the network has it.
+/// Returns the bytes of an address in network byte order.
 pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -294,7 +299,7 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The parts as registers hold them: each begins at a multiple of four bytes.
+/// Encodes the fields of a key or value in register layout. Each field of a concatenation is aligned to 4 bytes.
 fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(32);
     for part in parts {
@@ -309,7 +314,7 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
             Datum::Protocol(protocol) => bytes.push(protocol_number(*protocol)),
             Datum::Port(port) => bytes.extend(port.to_be_bytes()),
             Datum::Slot(slot) => bytes.extend(slot.to_ne_bytes()),
-            // Verdicts and prefixes are never parts of a concatenation: see `Ruleset::of`.
+            // Verdicts and prefixes never occur in a concatenation (see `Ruleset::of`).
             Datum::Prefix(_) | Datum::Jump(_) => {}
         }
         if concatenated {

@@ -1,7 +1,7 @@
-//! Rules as expressions over registers.
+//! Encodes rules as nftables expressions.
 //!
-//! Registers are the sixteen 32-bit ones, from number 8 (`NFT_REG32_00`); a key's parts lie in consecutive ones, a
-//! device name in four.
+//! The expressions use the sixteen 32-bit registers, numbered from 8 (`NFT_REG32_00`). The parts of a key occupy
+//! consecutive registers, and an interface name occupies four.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -47,7 +47,7 @@ const RTN_LOCAL: u32 = 2;
 const CMP_EQ: u32 = 0;
 const CMP_NEQ: u32 = 1;
 
-/// Writes a rule's expressions.
+/// Encodes the matches and the action of a rule.
 pub(super) fn rule_expressions(a: &mut Attributes, family: Family, rule: &Rule) {
     for condition in &rule.matches {
         write_match(a, family, condition);
@@ -55,22 +55,22 @@ pub(super) fn rule_expressions(a: &mut Attributes, family: Family, rule: &Rule) 
     write_action(a, family, &rule.action);
 }
 
-/// A way through the host.
+/// Selects the input interface (`From`) or the output interface (`To`) of a packet.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Direction {
     From,
     To,
 }
 
-/// Accepts what comes from, or goes to, devices whose names begin so.
+/// Encodes a rule that accepts packets from or to interfaces whose names start with `prefix`.
 pub(super) fn accept_devices(a: &mut Attributes, direction: Direction, prefix: &str) {
     let condition = match direction {
         Direction::From => Match::FromDevices(prefix.into()),
         Direction::To => Match::ToDevices(prefix.into()),
     };
-    // Devices have no family.
+    // Interface matches do not depend on the address family.
     write_match(a, Family::V4, &condition);
-    // As iptables has it, which shows only rules of its own form.
+    // iptables lists only rules in its own format, which includes a counter.
     expression(a, "counter", |_| {});
     write_action(a, Family::V4, &Action::Accept);
 }
@@ -173,7 +173,7 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
         }
         Action::SetPort { protocol, field, port } => set_port(a, *protocol, *field, *port),
         Action::ZoneOfLink => {
-            // The last two bytes of the source's.
+            // The last two bytes of the source MAC address.
             payload(a, Header::Link, 10, 2, FIRST);
             expression(a, "ct", |a| {
                 a.be32(2, CT_ZONE);
@@ -213,7 +213,8 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
             });
         }
         Action::Again { to, device } => {
-            // Index 0 would mean any device and send the copy to the default gateway. With an unused index, no copy is sent.
+            // Index 0 would mean any device and send the copy to the default gateway. With an unused index, no copy is
+            // sent.
             let index = nix::net::if_::if_nametoindex(device.as_str()).unwrap_or(i32::MAX.unsigned_abs());
             let behind = FIRST + u32::from(family.width()) / 32;
             immediate(a, &octets(*to));
@@ -232,7 +233,7 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
     }
 }
 
-/// One expression: its name and its data.
+/// Encodes one expression with its name and data.
 fn expression(a: &mut Attributes, name: &str, content: impl FnOnce(&mut Attributes)) {
     a.nest(1, |a| {
         a.text(1, name);
@@ -240,7 +241,7 @@ fn expression(a: &mut Attributes, name: &str, content: impl FnOnce(&mut Attribut
     });
 }
 
-/// Loads fields into consecutive registers from the first on.
+/// Loads `fields` into consecutive registers, starting at the first register.
 fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
     let mut register = FIRST;
     for field in fields {
@@ -259,7 +260,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             Field::FirstProtocol => first_packets(a, CT_PROTOCOL, register),
             Field::FirstPort => first_packets(a, CT_PROTO_DST, register),
             Field::Protocol if family == Family::V4 => payload(a, Header::Network, 9, 1, register),
-            // Extension headers may come before it.
+            // IPv6 extension headers may precede the transport header.
             Field::Protocol => meta(a, META_L4PROTO, register),
             Field::Port | Field::SourcePort => payload(a, Header::Transport, port_offset(*field), 2, register),
             Field::Slot(count) => expression(a, "numgen", |a| {
@@ -267,7 +268,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
                 a.be32(2, *count);
                 a.be32(3, 1); // NFT_NG_RANDOM
             }),
-            // The address makes way for its slot in the same register.
+            // The hash overwrites the address in the same register.
             Field::SlotOfSource(count) => {
                 let (offset, length) = address_place(family, Field::Source);
                 payload(a, Header::Network, offset, length, register);
@@ -315,7 +316,7 @@ fn device(a: &mut Attributes, key: u32, operator: u32, name: &str) {
     compare(a, operator, &whole);
 }
 
-/// Something of the connection as its first packet had it.
+/// Loads a conntrack key for the original direction of the connection.
 fn first_packets(a: &mut Attributes, key: u32, register: u32) {
     expression(a, "ct", |a| {
         a.be32(1, register);
@@ -369,7 +370,7 @@ const fn port_offset(field: Field) -> u32 {
     if matches!(field, Field::SourcePort) { 0 } else { 2 }
 }
 
-/// Writes a port into the transport header; the kernel corrects the checksum, which lies elsewhere in each protocol.
+/// Writes a port into the transport header. The kernel updates the checksum, whose offset depends on the protocol.
 fn set_port(a: &mut Attributes, protocol: Protocol, field: Field, port: u16) {
     immediate(a, &port.to_be_bytes());
     expression(a, "payload", |a| {
@@ -390,7 +391,7 @@ fn compare(a: &mut Attributes, operator: u32, value: &[u8]) {
     });
 }
 
-/// Where an address lies in the network header, and how long it is.
+/// Returns the offset and length of an address in the network header.
 const fn address_place(family: Family, field: Field) -> (u32, u32) {
     match (family, field) {
         (Family::V4, Field::Source) => (12, 4),
@@ -400,12 +401,12 @@ const fn address_place(family: Family, field: Field) -> (u32, u32) {
     }
 }
 
-/// `register & mask`, in place.
+/// Computes `register & mask` in place.
 fn mask(a: &mut Attributes, mask: &[u8]) {
     bitwise(a, mask, &vec![0; mask.len()]);
 }
 
-/// `(register & mask) ^ other`, in place.
+/// Computes `(register & mask) ^ other` in place.
 fn bitwise(a: &mut Attributes, mask: &[u8], other: &[u8]) {
     expression(a, "bitwise", |a| {
         a.be32(1, FIRST);
@@ -416,7 +417,7 @@ fn bitwise(a: &mut Attributes, mask: &[u8], other: &[u8]) {
     });
 }
 
-/// As nft does it: whole bytes of a prefix are compared without a mask.
+/// Matches an address against a prefix. Like `nft`, compares a byte-aligned prefix without a mask.
 fn in_prefix(a: &mut Attributes, field: Field, network: IpAddr, prefix: u8) {
     let whole = usize::from(prefix / 8);
     let (offset, length) = address_place(Family::of(network), field);
@@ -458,7 +459,7 @@ fn lookup(a: &mut Attributes, set: &str, destination: Option<u32>, negate: bool)
     });
 }
 
-/// `kind`: 0 source, 1 destination.
+/// Encodes a NAT expression. `kind` is 0 for SNAT and 1 for DNAT.
 fn nat(a: &mut Attributes, family: Family, kind: u32, port: bool) {
     expression(a, "nat", |a| {
         a.be32(1, kind);

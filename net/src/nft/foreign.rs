@@ -1,17 +1,21 @@
-//! Other programs' tables that would drop what Orca forwards.
+//! Lets Orca's forwarded traffic through host firewall tables that would drop it.
 //!
-//! A base chain of the forward hook whose policy is to drop lets only through what a rule of its own accepts: so do
-//! Docker's and ufw's. There two rules are added at its end, where a packet comes that no rule of the host has decided
-//! about: what the host denies by rule stays denied, and what may go where is for Orca's own table to say.
+//! A forward base chain with a drop policy, such as Docker's or ufw's, passes only packets that one of its rules
+//! accepts. Orca appends two accept rules to such a chain, so they see only packets that no host rule has matched.
+//! Explicit host denials still apply, and Orca's own table decides which traffic is allowed.
 //!
-//! A chain that ends with an unconditional reject has no such place, be it its own or that of a chain which all packets are led to; it is
-//! reported. Two programs' have one. ufw, told to reject by default, does so in a chain for that alone, behind all that its user has said:
-//! the rules go before it. firewalld leads packets to the zone of their device: before that the rules do what its zone `trusted` does. Where
-//! nobody else may change its table, or somebody has put Orca's devices into a zone, that is left to firewalld. iptables-legacy can only be
-//! looked at.
+//! Appending does not work if the chain ends with an unconditional reject, either directly or in a chain that all
+//! packets jump to. Such a chain is reported, with two exceptions:
+//! - ufw with a default policy of reject uses a dedicated chain after all user rules. Orca inserts its rules before the
+//!   jump to that chain.
+//! - firewalld dispatches packets to the zone of their interface. Orca inserts its rules before the dispatch, which has
+//!   the same effect as the `trusted` zone. If only firewalld may modify its table, or Orca's interfaces have been
+//!   assigned to a zone, Orca leaves the decision to firewalld.
 //!
-//! Re-injected packets (ADR 30) pass the output hook although they are incoming traffic. An output chain that denies by default gets one
-//! rule at its start that accepts them.
+//! iptables-legacy tables are only inspected, never modified.
+//!
+//! Re-injected packets (ADR 30) pass the output hook although they are incoming traffic. An output chain that denies by
+//! default gets one rule at its start that accepts them.
 
 use std::collections::BTreeSet;
 
@@ -33,22 +37,22 @@ const GETCHAIN: u16 = super::SUBSYSTEM | 4;
 const NEWRULE: u16 = super::SUBSYSTEM | 6;
 const GETRULE: u16 = super::SUBSYSTEM | 7;
 const DELRULE: u16 = super::SUBSYSTEM | 8;
-/// `NFPROTO_INET`: for IPv4 and IPv6 at once.
+/// `NFPROTO_INET`: a table for both IPv4 and IPv6.
 const INET: u8 = 1;
 pub(super) const FORWARD: u32 = 2;
 const INPUT: u32 = 1;
 const OUTPUT: u32 = 3;
-/// How the chains of firewalld end that lead to zones.
+/// The name suffix of firewalld chains that dispatch packets to zones.
 const ZONES: &str = "_ZONES";
-/// ufw's chains for what it rejects by default.
+/// The chains in which ufw applies its default reject policy to forwarded packets.
 pub(super) const UFW_DEFAULT: [&str; 2] = ["ufw-reject-forward", "ufw6-reject-forward"];
-/// Chains that are followed from a base chain, one out of the other.
+/// The maximum number of nested jumps that are followed from a base chain.
 const DEPTH: u8 = 4;
 const DROP: u32 = 0;
 /// `NFT_RETURN`.
 const RETURN: u32 = -5i32 as u32;
 
-/// A base chain of somebody else's through which forwarded packets go.
+/// A filter chain in a table that belongs to another program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ForeignChain {
     family: u8,
@@ -57,41 +61,45 @@ struct ForeignChain {
     drops: bool,
 }
 
-/// A rule of such a chain.
+/// A rule in another program's chain.
 #[derive(Debug)]
 struct ForeignRule {
     handle: Vec<u8>,
     comment: String,
-    /// It refuses every packet that comes to it.
+    /// Whether the rule rejects or drops every packet that reaches it.
     refuses_all: bool,
-    /// The chain that every packet which comes to it is led to.
+    /// The chain that the rule unconditionally jumps to.
     leads_to: Option<String>,
-    /// It sends packets back to the chain that has led to its own.
+    /// Whether the rule returns packets to the calling chain.
     returns: bool,
-    /// Whether this node's devices are named in it.
+    /// Whether the rule mentions this node's interfaces.
     names_ours: bool,
 }
 
-/// Which way forwarded packets go through others' tables.
+/// How the host firewall treats forwarded and incoming packets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Passage {
-    /// Chains that rules were added to now, as `TABLE CHAIN`.
+    /// Chains to which Orca has just added accept rules, as `TABLE CHAIN`.
     pub opened: BTreeSet<String>,
-    /// Chains that refuse forwarded packets and that nothing can be added to, as `PROGRAM CHAIN` those of iptables-legacy.
+    /// Chains that reject forwarded packets and cannot take Orca's accept rules, as `TABLE CHAIN`, or `PROGRAM CHAIN`
+    /// for iptables-legacy.
     pub closed: BTreeSet<String>,
     /// Whether the host has rules for incoming packets.
     pub filters: bool,
-    /// Chains that refuse incoming packets which no rule of theirs lets in.
+    /// Input chains that deny packets by default.
     pub guarded: BTreeSet<String>,
 }
 
-/// What marks rules of this node in others' chains.
+/// Returns the comment that identifies this node's rules in host firewall chains.
 fn mark(devices: &str) -> String {
     format!("orca {devices}")
 }
 
-/// Lets packets of this node's devices through chains that would drop them, where that undoes no
-/// denial, and tells where it cannot be done. Rules that others have been added behind since are moved to the end.
+/// Adds rules that accept this node's traffic to host firewall chains that would drop it, without overriding explicit
+/// denials.
+///
+/// If other rules were appended after Orca's, moves Orca's rules back to the end. The result lists the chains that
+/// cannot be opened.
 pub fn open_passage(key: &NodeKey) -> Result<Passage, Error> {
     let (own_table, devices) = (&key.table(), &key.device_prefix());
     let mark = mark(devices);
@@ -146,23 +154,25 @@ pub fn open_passage(key: &NodeKey) -> Result<Passage, Error> {
             add(&mut batch, &chain, (0, None), (Direction::To, &key.asks()), &mark);
         }
     }
-    // The transaction's own first message is in it.
+    // The batch always contains the begin message.
     if batch.len() > 1 {
         commit(batch)?;
     }
     Ok(passage)
 }
 
+/// Where to insert Orca's accept rules into a chain that has an unconditional reject.
 enum Place {
     /// Before the rule at this index.
     Before(usize),
-    /// Nowhere need be: the host's administrator has said what is to be with this node's devices.
+    /// No rules are needed: the chain already has rules for this node's interfaces.
     Decided,
     None,
 }
 
-/// Where rules can be put into a chain whose rule `last` refuses everything: before ufw's default, or before firewalld leads packets to
-/// their zones.
+/// Finds where to insert the accept rules into a chain whose rule at index `last` rejects everything.
+///
+/// The position is before ufw's default reject, or before firewalld dispatches packets to zones.
 fn place(chain: &ForeignChain, all: &[ForeignRule], last: usize, mark: &str) -> Result<Place, Error> {
     let leads = |to: fn(&str) -> bool| move |rule: &ForeignRule| rule.leads_to.as_deref().is_some_and(to);
     if all.get(last).is_some_and(leads(|name| UFW_DEFAULT.contains(&name))) {
@@ -173,7 +183,8 @@ fn place(chain: &ForeignChain, all: &[ForeignRule], last: usize, mark: &str) -> 
     if decides.iter().any(|rule| rule.names_ours && rule.comment != mark) {
         return Ok(Place::Decided);
     }
-    // What refuses all may have come behind this node's own two rules. If one of these is gone, both go to where the other is.
+    // The reject rule may have been appended after this node's two rules. If one of the two is missing, both are
+    // inserted at the position of the remaining rule.
     let own = decides.iter().filter(|rule| rule.comment == mark).count();
     let first = decides.iter().position(|rule| rule.comment == mark);
     Ok(match (zones, first) {
@@ -184,7 +195,7 @@ fn place(chain: &ForeignChain, all: &[ForeignRule], last: usize, mark: &str) -> 
     })
 }
 
-/// Whether only the program that has made the table may change it.
+/// Returns whether only the program that created the chain's table may modify it.
 fn is_owned(chain: &ForeignChain) -> Result<bool, Error> {
     let mut flags = 0;
     let each = |payload: &[u8]| {
@@ -195,7 +206,7 @@ fn is_owned(chain: &ForeignChain) -> Result<bool, Error> {
     Ok(flags & OWNED != 0)
 }
 
-/// Takes this node's rules out of others' chains.
+/// Removes this node's accept rules from the host firewall's chains.
 pub fn close_passage(key: &NodeKey) -> Result<(), Error> {
     let (own_table, devices) = (&key.table(), &key.device_prefix());
     let mark = mark(devices);
@@ -207,7 +218,8 @@ pub fn close_passage(key: &NodeKey) -> Result<(), Error> {
     if batch.len() > 1 { commit(batch) } else { Ok(()) }
 }
 
-/// Base chains of a hook, but for those of this node and of others like it.
+/// Returns the filter base chains at `hook`, except this node's own. For the input hook, also skips the tables of other
+/// Orca daemons.
 fn chains(hook: u32, own_table: &str) -> Result<Vec<ForeignChain>, Error> {
     let mut chains = Vec::new();
     let is_orcas = |chain: &ForeignChain| chain.table == own_table || hook == INPUT && chain.table.starts_with("orca_");
@@ -239,7 +251,9 @@ fn rules(chain: &ForeignChain, devices: &str) -> Result<Vec<ForeignRule>, Error>
     Ok(rules)
 }
 
-/// Rules of a chain, each with what it has packets meet: it refuses all also by leading them to a chain that lets none come back.
+/// Returns the rules of a chain, following unconditional jumps up to `depth` levels.
+///
+/// A rule also counts as rejecting everything if it jumps to a chain that rejects everything before any `return`.
 fn followed(chain: &ForeignChain, devices: &str, depth: u8) -> Result<Vec<ForeignRule>, Error> {
     let mut all = rules(chain, devices)?;
     for rule in &mut all {
@@ -252,7 +266,7 @@ fn followed(chain: &ForeignChain, devices: &str, depth: u8) -> Result<Vec<Foreig
 }
 
 fn foreign_rule(chain: &ForeignChain, devices: &str, body: &[u8]) -> Option<ForeignRule> {
-    // Old kernels list every table's rules whatever is asked for.
+    // Old kernels ignore the filter and dump the rules of every table.
     let is = |kind, name: &str| attribute(body, kind).map(read_text).is_some_and(|found| found == name);
     if !is(1, &chain.table) || !is(2, &chain.name) {
         return None;
@@ -268,7 +282,7 @@ fn foreign_rule(chain: &ForeignChain, devices: &str, body: &[u8]) -> Option<Fore
     })
 }
 
-/// Whether some bytes are in others.
+/// Returns whether `bytes` contains the non-empty sequence `wanted`.
 pub(super) fn has(bytes: &[u8], wanted: &[u8]) -> bool {
     !wanted.is_empty() && bytes.windows(wanted.len()).any(|window| window == wanted)
 }
@@ -277,7 +291,8 @@ fn name(expression: &[u8]) -> String {
     attribute(expression, 1).map(read_text).unwrap_or_default()
 }
 
-/// The first expression that does more than count and log. A limit decides: what is beyond it goes on with the next rule.
+/// Returns the first expression that is neither `counter` nor `log`. A `limit` is not skipped, because packets over the
+/// limit continue with the next rule.
 fn deciding<'a>(expressions: &[&'a [u8]]) -> Option<&'a [u8]> {
     let is_silent = |expression: &&&[u8]| matches!(name(expression).as_str(), "counter" | "log");
     expressions.iter().find(|expression| !is_silent(expression)).copied()
@@ -292,20 +307,21 @@ fn code(immediate: &[u8]) -> Option<u32> {
     attribute(verdict(immediate)?, 1).and_then(be32)
 }
 
-/// Whether nothing but counters and logging comes before a reject or a drop.
+/// Returns whether a rule unconditionally rejects or drops: only `counter` and `log` may precede the verdict.
 fn refuses(expressions: &[&[u8]]) -> bool {
     let Some(first) = deciding(expressions) else { return false };
     let target = || attribute(attribute(first, 2)?, 1).map(read_text);
     match name(first).as_str() {
         "reject" => true,
         "immediate" => code(first) == Some(DROP),
-        // As iptables writes it.
+        // The form that iptables-nft writes.
         "target" => matches!(target().as_deref(), Some("REJECT" | "DROP")),
         _ => false,
     }
 }
 
-/// User data are fields of a type, a length and a value; type 0 is the comment that `nft` shows.
+/// Extracts the comment from a rule's user data, a list of type-length-value fields. Type 0 is the comment that `nft`
+/// shows.
 fn comment(mut data: &[u8]) -> Option<String> {
     while let [kind, length, rest @ ..] = data {
         let value = rest.get(..usize::from(*length))?;
@@ -330,8 +346,10 @@ fn delete(batch: &mut Batch, chain: &ForeignChain, rule: &ForeignRule) {
     });
 }
 
-/// Adds a rule that accepts packets from or to `devices`: before rule `next` if there is one, else at the end of the chain with
-/// `NLM_F_APPEND` and at its start without.
+/// Adds a rule that accepts packets from or to `devices`.
+///
+/// The rule is inserted before `next` if given. Otherwise it goes to the end of the chain with `NLM_F_APPEND`, and to
+/// the start without that flag.
 fn add(
     batch: &mut Batch,
     chain: &ForeignChain,

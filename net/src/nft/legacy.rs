@@ -1,5 +1,7 @@
-//! The packet filter of iptables-legacy, which nftables does not show. The kernel gives its tables as that program has made them.
-//! (linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h)
+//! Reads iptables-legacy tables, which are not visible through nftables.
+//!
+//! The kernel returns the tables in the binary format in which iptables-legacy wrote them. See
+//! `linux/netfilter_ipv4/ip_tables.h` and `linux/netfilter_ipv6/ip6_tables.h`.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -8,26 +10,27 @@ use rustix::net::{AddressFamily, SocketType, socket};
 use super::foreign::{FORWARD, UFW_DEFAULT, has};
 use crate::netlink::message::read_text;
 
-/// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`, which are those of IPv6, too.
+/// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`. IPv6 uses the same numbers.
 const GET_INFO: libc::c_int = 64;
 const GET_ENTRIES: libc::c_int = 65;
 const INFO_LEN: usize = 84;
-/// What comes before the entries; and in a target before its name, and before its verdict or the name of the chain that it begins.
+/// Byte offsets: of the entries in the response, of the name in a target, and of a target's verdict or the name of the
+/// chain that it starts.
 const ENTRIES_AT: usize = 40;
 const NAME_AT: usize = 2;
 const VERDICT_AT: usize = 32;
-/// The target by which a user's chain begins.
+/// The name of the target that marks the start of a user-defined chain.
 const BEGINS: &str = "ERROR";
-/// How the kernel writes "drop".
+/// The kernel's encoding of the drop verdict.
 const DROP: i32 = -1;
 
 struct Kind {
     program: &'static str,
-    /// The tables that there are: to ask for another one would make it.
+    /// The file that lists the existing tables. Querying a table that is not listed would create it.
     names: &'static str,
     family: AddressFamily,
     level: libc::c_int,
-    /// Where an entry says at which distance its target is.
+    /// The offset of the `target_offset` field in an entry.
     target_at: usize,
 }
 
@@ -48,18 +51,18 @@ const KINDS: [Kind; 2] = [
     },
 ];
 
-/// A family's table `filter`.
+/// The iptables-legacy `filter` table of one address family.
 pub(super) struct Legacy {
-    /// What shows and changes it.
+    /// The command that manages the table.
     pub program: &'static str,
-    /// Information about it, and its entries.
+    /// The raw `IPT_SO_GET_INFO` response.
     info: Vec<u8>,
     entries: Vec<u8>,
     target_at: usize,
 }
 
 impl Legacy {
-    /// Those that there are. One that can't be read, as when it is just being changed, is left out until the next time.
+    /// Returns the existing tables. Skips a table that cannot be read, for example because it is being modified.
     pub fn all() -> impl Iterator<Item = Self> {
         KINDS.iter().filter_map(Self::read)
     }
@@ -75,10 +78,10 @@ impl Legacy {
         Some(Self { program: kind.program, info, entries, target_at: kind.target_at })
     }
 
-    /// Whether the policy of a hook's chain is to drop.
+    /// Returns whether the built-in chain at `hook` has a drop policy.
     pub fn drops(&self, hook: u32) -> bool {
         let verdict = || {
-            // The name, the valid hooks, five beginnings, then where each chain's policy is.
+            // Skip the name, the valid hooks and five chain start offsets. The offsets of the chains' policies follow.
             let policy = number(&self.info, 32 + 4 + 20 + 4 * usize::try_from(hook).ok()?)?;
             let policy = self.entries.get(usize::try_from(policy).ok()?..)?;
             let target = u16::from_ne_bytes(policy.get(self.target_at..)?.first_chunk().copied()?);
@@ -87,14 +90,15 @@ impl Legacy {
         verdict().map(u32::cast_signed) == Some(DROP)
     }
 
-    /// The chain that refuses forwarded packets of devices whose names begin so, if there is one: ufw's for what it rejects by default, or
-    /// the one of all whose policy is to drop.
+    /// Returns the chain, if any, that blocks forwarded packets of interfaces with the name prefix `devices`.
+    ///
+    /// This is ufw's default reject chain, or `FORWARD` if its policy is drop and no rule mentions the interfaces.
     pub fn refuses(&self, devices: &str) -> Option<&'static str> {
         let drops = || self.drops(FORWARD) && !has(&self.entries, devices.as_bytes());
         UFW_DEFAULT.into_iter().find(|chain| self.rejects(chain, devices)).or_else(|| drops().then_some("FORWARD"))
     }
 
-    /// Whether a user's chain rejects, before a rule of it says anything about these devices.
+    /// Returns whether a user-defined chain has a `REJECT` rule before any rule that mentions `devices`.
     fn rejects(&self, chain: &str, devices: &str) -> bool {
         let is = |target: &[u8], at: usize, name: &str| target.get(at..).is_some_and(|text| read_text(text) == name);
         let begins = |target: &[u8]| is(target, NAME_AT, BEGINS);
@@ -104,7 +108,7 @@ impl Legacy {
         own.find(|(rule, target)| names(rule) || is(target, NAME_AT, "REJECT")).is_some_and(|(rule, _)| !names(rule))
     }
 
-    /// All rules, whichever chain they are of, each with its target.
+    /// Returns the rules of all chains, each with its target.
     fn rules(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut rest = self.entries.as_slice();
         std::iter::from_fn(move || {
@@ -117,7 +121,7 @@ impl Legacy {
     }
 }
 
-/// Whether the host has a packet filter that only iptables-legacy shows.
+/// Returns whether the host has an iptables-legacy `filter` table.
 pub(crate) fn has_legacy_tables() -> bool {
     Legacy::all().next().is_some()
 }
@@ -126,13 +130,14 @@ fn number(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-/// An answer of `length` bytes about the table; `size` is that of its entries.
+/// Queries the `filter` table with `getsockopt` and returns a response of `length` bytes. `size` is the size of the
+/// table's entries.
 fn ask(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, length: usize, size: Option<u32>) -> Option<Vec<u8>> {
     let mut answer = vec![0u8; length];
     answer.get_mut(..6)?.copy_from_slice(b"filter");
     answer.get_mut(32..36)?.copy_from_slice(&size.unwrap_or_default().to_ne_bytes());
     let mut length = libc::socklen_t::try_from(length).ok()?;
-    // SAFETY: the kernel writes at most `length` bytes into the answer, which is as long; both outlive the call.
+    // SAFETY: the kernel writes at most `length` bytes into the buffer, which has that length. Both outlive the call.
     let result =
         unsafe { libc::getsockopt(socket.as_raw_fd(), level, option, answer.as_mut_ptr().cast(), &raw mut length) };
     (result == 0).then_some(answer)

@@ -1,4 +1,4 @@
-//! What the kernel has of a table, for the audit.
+//! Dumps a table from the kernel for drift detection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,15 @@ const GETRULE: u16 = super::SUBSYSTEM | 7;
 const GETSET: u16 = super::SUBSYSTEM | 10;
 const GETSETELEM: u16 = super::SUBSYSTEM | 13;
 
-/// The chains of a table, each with a digest of its hook and its rules. Each kernel tells rules in its own words: only what one
-/// kernel has told can be compared.
+/// The chains of a table, each with a hash of its hook and rules.
+///
+/// Kernels differ in how they encode rules, so only hashes from the same kernel are comparable.
 pub type Chains = BTreeMap<String, u64>;
 
-/// Elements as bytes: whether it ends an interval, its key, its value.
+/// Set elements, each encoded as its interval-end flag, key and value.
 type Elements = BTreeSet<Vec<u8>>;
 
-/// What a table holds.
+/// The chains and set elements of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
     chains: Chains,
@@ -30,13 +31,13 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// What there is to be: a ruleset, and its chains as the kernel told them when it was loaded.
+    /// Builds the expected dump from a ruleset and the chain hashes that were read back after loading it.
     pub fn wanted(ruleset: &Ruleset, chains: Chains) -> Self {
         let sets = ruleset.sets.iter().map(|set| (set.name.clone(), encoded(set))).collect();
         Self { chains, sets }
     }
 
-    /// What there is of the table of a ruleset, in the calling thread's network namespace.
+    /// Dumps the table of `ruleset` from the calling thread's network namespace.
     pub fn read(ruleset: &Ruleset) -> Result<Self, Error> {
         let (sight, table) = (ruleset.sight, ruleset.table.as_str());
         let chains = chains(sight, table)?;
@@ -49,7 +50,7 @@ impl Listing {
         Ok(Self { chains, sets })
     }
 
-    /// What is not as wanted, in words; nothing where all is.
+    /// Returns one message for each difference between this expected dump and `found`.
     pub fn differences(&self, found: &Self, ruleset: &Ruleset) -> Vec<String> {
         let table = format!("table {} {}", word(ruleset.sight), ruleset.table);
         if found.chains.is_empty() && !self.chains.is_empty() {
@@ -77,7 +78,7 @@ impl Listing {
     }
 }
 
-/// Whether there is a table of a ruleset's name, in the calling thread's network namespace.
+/// Returns whether the table of `ruleset` exists in the calling thread's network namespace.
 pub(crate) fn is_there(ruleset: &Ruleset) -> Result<bool, Error> {
     let header = generic(number(ruleset.sight), 0);
     let name = |a: &mut Attributes| a.text(1, &ruleset.table);
@@ -85,13 +86,13 @@ pub(crate) fn is_there(ruleset: &Ruleset) -> Result<bool, Error> {
     Ok(absent(asked)?.is_some())
 }
 
-/// What the chains and sets of a table are called.
+/// The names of a table's chains and sets.
 pub(super) struct Names {
     pub(super) chains: Vec<String>,
     pub(super) sets: Vec<String>,
 }
 
-/// Those in the table of a ruleset's name; none if there is no such table.
+/// Returns the chain and set names in the table of `ruleset`. Both lists are empty if the table does not exist.
 pub(super) fn names(ruleset: &Ruleset) -> Result<Names, Error> {
     let socket = Netlink::netfilter()?;
     let header = generic(number(ruleset.sight), 0);
@@ -107,7 +108,7 @@ pub(super) fn names(ruleset: &Ruleset) -> Result<Names, Error> {
     Ok(Names { chains: list("chains", GETCHAIN, 3)?, sets: list("sets", GETSET, 2)? })
 }
 
-/// The chains of a table; none if there is no such table.
+/// Returns the chain hashes of a table, or an empty map if the table does not exist.
 pub(crate) fn chains(sight: Sight, table: &str) -> Result<Chains, Error> {
     let socket = Netlink::netfilter()?;
     let header = generic(number(sight), 0);
@@ -124,7 +125,7 @@ pub(crate) fn chains(sight: Sight, table: &str) -> Result<Chains, Error> {
         &header,
         |_| {},
         |payload| {
-            // Its name has number 3. Hook, policy and type; what refers to it is no part of it.
+            // Attribute 3 is the chain's name. Hash the hook, policy and type, but not the reference count.
             let Some((name, body)) = of_table(payload, 3) else { return };
             let parts = [4, 5, 7].map(|kind| attribute(&body, kind).unwrap_or_default());
             found.insert(name, parts.concat());
@@ -155,7 +156,7 @@ fn elements(sight: Sight, table: &str, set: &str) -> Result<Option<Elements>, Er
     Ok(absent(listed)?.map(|()| found))
 }
 
-/// `None` for what is not there.
+/// Maps `ENOENT` to `Ok(None)`.
 fn absent<T>(asked: Result<T, Error>) -> Result<Option<T>, Error> {
     match asked {
         Err(Error::Refused { source, .. }) if source.raw_os_error() == Some(libc::ENOENT) => Ok(None),
@@ -163,17 +164,17 @@ fn absent<T>(asked: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-/// The elements of a set as they are sent.
+/// Encodes the elements of a set as they are sent to the kernel, and normalizes them.
 fn encoded(set: &Set) -> Elements {
     let mut sent = Attributes::default();
     set.elements.iter().for_each(|element| encode::add_element(&mut sent, element));
     attributes(sent.as_bytes()).map(|(_, element)| plain(element)).collect()
 }
 
-/// An element without what tells only how it was written.
+/// Reduces an element to its flags, key and value, without the netlink framing.
 fn plain(element: &[u8]) -> Vec<u8> {
     let value = |data: &[u8]| attribute(data, 1).map(<[u8]>::to_vec);
-    // A verdict is a code and a chain.
+    // A verdict consists of a code and a chain name. Only the name is compared.
     let verdict = |data: &[u8]| Some(attribute(attribute(data, 2)?, 2)?.to_vec());
     let mut bytes = vec![attribute(element, 3).and_then(|flags| flags.last().copied()).unwrap_or_default()];
     bytes.extend(attribute(element, 1).and_then(value).unwrap_or_default());

@@ -1,10 +1,10 @@
-//! nf_tables and the connection table over netlink.
+//! nf_tables and conntrack over netlink. The encoding follows `linux/netfilter/nf_tables.h`.
 //!
-//! [`replace`] swaps all rules of this node's table in one transaction: at each hook a packet meets the old ones or the new ones, established
-//! connections keep their translation. [`open_passage`] lets forwarded packets through the tables of
-//! others that would drop them. [`cut_stale_flows`] deletes entries that lead to backends which are gone. [`Listing`] is what the
-//! kernel has of a table, to be compared with what it was told.
-//! The encoding follows `linux/netfilter/nf_tables.h`.
+//! - [`replace`] replaces all rules of this node's tables in one transaction. At each hook a packet sees either the old
+//!   or the new rules, and established connections keep their NAT mapping.
+//! - [`open_passage`] allows forwarded packets through other firewalls that would drop them.
+//! - [`cut_stale_flows`] deletes conntrack entries that point to removed backends.
+//! - [`Listing`] is a table as read from the kernel, for comparison with the loaded rules.
 
 mod challenge;
 mod conntrack;
@@ -39,11 +39,11 @@ const GETGEN: u16 = SUBSYSTEM | 16;
 const TABLE_NAME: u16 = 1;
 
 thread_local! {
-    /// Transactions of this thread.
+    /// Number of nftables transactions that this thread has committed.
     static COMMITS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
-/// `NFPROTO_IPV4`, `NFPROTO_IPV6` or `NFPROTO_BRIDGE`.
+/// Returns the netfilter family of a table: `NFPROTO_IPV4`, `NFPROTO_IPV6` or `NFPROTO_BRIDGE`.
 const fn number(sight: Sight) -> u8 {
     match sight {
         Sight::Host(Family::V4) => 2,
@@ -52,7 +52,7 @@ const fn number(sight: Sight) -> u8 {
     }
 }
 
-/// The word that nft has for it.
+/// Returns the family name that the `nft` tool uses for a table.
 const fn word(sight: Sight) -> &'static str {
     match sight {
         Sight::Host(Family::V4) => "ip",
@@ -61,17 +61,18 @@ const fn word(sight: Sight) -> &'static str {
     }
 }
 
-/// `struct nfgenmsg` of a family and resource.
+/// Encodes a `struct nfgenmsg` for a family and resource ID.
 const fn generic(family: u8, resource: u16) -> [u8; 4] {
     let resource = resource.to_be_bytes();
     [family, 0, resource[0], resource[1]]
 }
 
-/// Gives tables these contents, in one transaction, in the calling thread's network namespace. Each comes with what the kernel has of it,
-/// where that is known.
+/// Replaces the contents of tables in one transaction, in the calling thread's network namespace. Each pair holds the
+/// kernel's current ruleset, if known, and the new one.
 ///
-/// Chains stay, and so do the known sets that can. A transaction takes effect at one moment, but a packet is not looked at in one: half
-/// way through the old rules it would find nothing in a map that has just been deleted, and its client would be refused.
+/// Chains are kept, and so are known sets where possible. A transaction is atomic, but the evaluation of a packet is
+/// not. A packet halfway through the old rules would find nothing in a map that was just deleted, and its connection
+/// would be refused.
 pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
     let in_place = || {
         let mut batch = begin();
@@ -82,13 +83,14 @@ pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
         commit(batch)
     };
     in_place().or_else(|error| {
-        // Somebody has put there what cannot be changed, such as a chain of the same name at another hook.
+        // Another process added something that cannot be changed in place, such as a chain with the same name on
+        // another hook.
         tracing::debug!(%error, "the packet filter's table is made anew");
         make_anew(tables.iter().map(|(_, ruleset)| *ruleset))
     })
 }
 
-/// Puts tables in the place of those of the same name and family, where there are.
+/// Creates tables, first deleting any existing ones with the same name and family.
 fn make_anew<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), Error> {
     let mut batch = begin();
     for ruleset in rulesets {
@@ -98,19 +100,19 @@ fn make_anew<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), 
     commit(batch)
 }
 
-/// Changes elements of sets of tables that are there, in one transaction. The kernel refuses it whole where they are not as
-/// they are believed to be.
+/// Adds and removes set elements of existing tables in one transaction. The kernel rejects the whole transaction if the
+/// tables are not in the expected state.
 pub fn change<'a>(tables: impl IntoIterator<Item = (&'a Ruleset, Vec<SetDelta<'a>>)>) -> Result<(), Error> {
     let mut batch = begin();
     for (ruleset, changes) in tables {
         encode::changes(&mut batch, ruleset, &changes);
     }
-    // The transaction's own first message is in it.
+    // The batch always contains the message that begins the transaction.
     if batch.len() > 1 { commit(batch) } else { Ok(()) }
 }
 
-/// Adds a table whose name is new, or else does as [`replace`]: adding alone costs a tenth, since the kernel has nothing
-/// to wait for.
+/// Adds a table, or falls back to [`replace`] if it exists. Adding takes a tenth of the time, because the kernel has
+/// nothing to wait for.
 pub fn add_or_replace(ruleset: &Ruleset) -> Result<(), Error> {
     let mut batch = begin();
     encode::table(&mut batch, ruleset, NLM_F_EXCL);
@@ -122,7 +124,7 @@ pub fn add_or_replace(ruleset: &Ruleset) -> Result<(), Error> {
     }
 }
 
-/// Removes a table if it exists; a kernel without the family has none.
+/// Removes a table if it exists. Also succeeds if the kernel does not support the table's family.
 pub fn remove(sight: Sight, table: &str) -> Result<(), Error> {
     let mut batch = begin();
     clear(&mut batch, sight, table);
@@ -136,8 +138,8 @@ pub fn remove(sight: Sight, table: &str) -> Result<(), Error> {
     }
 }
 
-/// Whether the kernel can send packets once more ([`crate::ruleset::Action::Again`]): a table that says so is made and removed in one
-/// transaction.
+/// Returns whether the kernel supports re-injecting packets ([`crate::ruleset::Action::Again`]). Tests this by creating
+/// and deleting a table in one transaction.
 pub(crate) fn can_send_again(table: &str) -> bool {
     let again = Action::Again { to: Family::V4.back()[0], device: "lo".into() };
     let rules = [again, Action::Track].map(|action| Rule { comment: "try", matches: Vec::new(), action });
@@ -146,7 +148,7 @@ pub(crate) fn can_send_again(table: &str) -> bool {
     takes(&Ruleset { sight, table, sets: Vec::new(), chains: vec![chain], comments: BTreeMap::new() })
 }
 
-/// Whether the kernel can be told what ports of bridge devices let pass.
+/// Returns whether the kernel supports nftables filtering on bridge ports.
 pub(crate) fn sees_links(plan: &NodePlan) -> bool {
     static SEES: OnceLock<bool> = OnceLock::new();
     *SEES.get_or_init(|| {
@@ -166,7 +168,8 @@ fn takes(trial: &Ruleset) -> bool {
     commit(batch).is_ok()
 }
 
-/// The number of the last transaction of this network namespace, whoever made it: while it stays, all tables do.
+/// Returns the nftables generation ID of this network namespace. Every transaction by any process changes it, so an
+/// unchanged ID means that no table has changed.
 pub fn generation() -> Result<u32, Error> {
     let mut number = None;
     let each = |payload: &[u8]| {
@@ -177,7 +180,7 @@ pub fn generation() -> Result<u32, Error> {
     number.ok_or(Error::Malformed { what: "the packet filter's generation" })
 }
 
-/// How many transactions this thread has made.
+/// Returns the number of nftables transactions that this thread has committed.
 pub(crate) fn commits() -> u32 {
     COMMITS.get()
 }
@@ -188,7 +191,7 @@ fn begin() -> Batch {
     batch
 }
 
-/// Adding before deleting makes deleting right whether or not the table exists.
+/// Deletes a table. The table is added first, so that the deletion succeeds whether or not it existed.
 fn clear(batch: &mut Batch, sight: Sight, table: &str) {
     let name = |a: &mut crate::netlink::message::Attributes| a.text(TABLE_NAME, table);
     let (header, word) = (generic(number(sight), 0), word(sight));

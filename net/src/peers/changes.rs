@@ -1,4 +1,4 @@
-//! What leads from the peers that the kernel has to those that it should have, and what others have changed of them. Pure.
+//! Computes the updates that bring the kernel's WireGuard peers to the desired state, and detects drift. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -8,50 +8,52 @@ use model::{IpSubnet, MeshKey};
 
 use super::{Peer, inner_address};
 
-/// Who has agreed on no key for so long has no session any more (WireGuard's REJECT_AFTER_TIME), and may be elsewhere.
+/// The time without a handshake after which a peer's session has expired (WireGuard's `REJECT_AFTER_TIME`). Its last
+/// known endpoint may then be stale.
 const SILENT: Duration = Duration::from_secs(180);
 
-/// A peer as the kernel has it.
+/// A WireGuard peer as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
-    /// Who.
+    /// The peer's public key.
     pub key: MeshKey,
-    /// Where it was last heard of.
+    /// The peer's last known endpoint.
     pub endpoint: Option<SocketAddr>,
-    /// What it may send from.
+    /// The peer's allowed IPs.
     pub prefixes: BTreeSet<IpSubnet>,
-    /// When the two last agreed on a key, since the epoch; zero: never.
+    /// The time of the last handshake, since the Unix epoch. Zero if there was none.
     pub handshake: Duration,
-    /// Bytes that have come from it.
+    /// The number of bytes received from the peer.
     pub received: u64,
 }
 
-/// One thing to do.
+/// One update to the kernel's WireGuard peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Speaks to it no more.
+    /// Removes the peer.
     Remove(MeshKey),
-    /// Speaks to it.
+    /// Adds or updates the peer.
     Set {
-        /// Who.
+        /// The peer's public key.
         key: MeshKey,
-        /// Where it says that it is; `None`: it is followed to where it was last heard of.
+        /// The peer's advertised endpoint, or `None` to keep the last known endpoint.
         endpoint: Option<SocketAddr>,
-        /// What it may send from.
+        /// The peer's allowed IPs.
         prefixes: BTreeSet<IpSubnet>,
     },
 }
 
-/// What to do, and what others had changed, in words.
+/// The peer updates to apply, and the drift that was detected.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// In this order.
+    /// The updates, in the order in which to apply them.
     pub steps: Vec<Step>,
-    /// One for each peer.
+    /// One message for each peer that was changed outside Orca.
     pub drift: Vec<String>,
 }
 
-/// What each may send from. The kernel gives a prefix to one peer only: here it is the first that claims it.
+/// Returns the allowed IPs of each peer. The kernel assigns a prefix to only one peer, so the first peer that claims it
+/// wins.
 fn claims(peers: &[Peer]) -> BTreeMap<MeshKey, (&Peer, BTreeSet<IpSubnet>)> {
     let mut taken = BTreeSet::new();
     let mut all = BTreeMap::new();
@@ -63,8 +65,10 @@ fn claims(peers: &[Peer]) -> BTreeMap<MeshKey, (&Peer, BTreeSet<IpSubnet>)> {
     all
 }
 
-/// Leads to `wanted` from what the kernel has at this time, since the epoch. `told` is what it was told last; `None`: that is not known,
-/// and so nothing is anybody's change.
+/// Computes the updates that turn the kernel's current peers into the desired peers.
+///
+/// The first argument is the last applied configuration. If it is `None`, no drift is reported. `now` is the time since
+/// the Unix epoch.
 pub fn changes(told: Option<&[Peer]>, wanted: &[Peer], held: &[Known], now: Duration) -> Changes {
     let (is_known, told) = (told.is_some(), claims(told.unwrap_or_default()));
     let wanted = claims(wanted);
@@ -122,7 +126,7 @@ mod tests {
             .prop_map(|all| all.into_iter().map(|(key, (port, parts))| peer(key, port, parts)).collect())
     }
 
-    /// As the kernel does it: a prefix that one gets is taken from the others.
+    /// Applies updates like the kernel does: assigning a prefix to one peer removes it from the others.
     fn carry_out(steps: Vec<Step>, held: &mut Vec<Known>) {
         for step in steps {
             match step {
@@ -140,7 +144,7 @@ mod tests {
     proptest! {
         #[test]
         fn whatever_the_kernel_has_it_comes_to_what_is_wanted((told, wanted, other) in (peers(), peers(), peers())) {
-            // Somebody has put other peers in place of those that it was told.
+            // Include cases in which the applied peers were replaced outside Orca.
             for (begin, told) in [(&told, Some(&told[..])), (&other, Some(&told[..])), (&other, None)] {
                 let mut held = Vec::new();
                 carry_out(changes(None, begin, &held, NOW).steps, &mut held);

@@ -1,7 +1,8 @@
-//! The other nodes as this node's end of the mesh must know them. Pure.
+//! The configuration and state of this node's WireGuard mesh peers. Pure.
 //!
-//! A peer is known by its public key. What it may send from, and what is sent to it, are its prefixes: its parts of the
-//! networks that both serve, and single addresses. Where two claim an address the longest prefix has it, as in routing.
+//! A peer is identified by its public key. Its prefixes are the addresses that it may send from and that are routed to
+//! it: its address blocks in the networks that both nodes serve, and single addresses. If two peers claim an address,
+//! the longest prefix wins, as in routing.
 
 mod changes;
 mod owners;
@@ -17,90 +18,91 @@ pub use changes::{Changes, Known, Step, changes};
 pub use owners::Owners;
 pub use zone::{OWN_LINK, Zone, inner_address, inner_subnet, zones};
 
-/// Bytes that the mesh adds to a packet at most: IPv6 40, UDP 8, WireGuard 32.
+/// The maximum number of bytes that the mesh adds to a packet: IPv6 40, UDP 8, WireGuard 32.
 pub const OVERHEAD: u32 = 80;
-/// Largest packet within the mesh where the hosts' network has the usual 1500.
+/// The MTU of the mesh if the underlying network has the usual MTU of 1500.
 pub const MTU: u32 = 1500 - OVERHEAD;
 
-/// Least that IPv6 allows.
+/// The minimum MTU that IPv6 allows.
 pub const LEAST_MTU: u32 = 1280;
 
-/// Bytes around a client's packet on its way between nodes: IPv6 40, UDP 8, VXLAN 8, Ethernet 14.
+/// The number of bytes that the routing mesh adds to a client's packet between nodes: IPv6 40, UDP 8, VXLAN 8, Ethernet
+/// 14.
 pub const CROSSING: u32 = 70;
 
-/// This node's end of the mesh, and whom it speaks to.
+/// This node's WireGuard mesh configuration, including its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mesh {
-    /// The device whose packets it carries.
+    /// The name of the mesh interface.
     pub device: String,
-    /// Where it listens, UDP.
+    /// The UDP port to listen on.
     pub port: u16,
-    /// Largest packet in bytes.
+    /// The MTU in bytes.
     pub mtu: u32,
     /// The other nodes.
     pub peers: Vec<Peer>,
-    /// Where clients of published ports cross to them and come from them.
+    /// The interface that carries published-port traffic to and from other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<Ingress>,
 }
 
-/// This node's way for clients of published ports.
+/// This node's end of the routing mesh, which carries published-port traffic between nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingress {
-    /// The device that they cross by.
+    /// The name of the ingress interface.
     pub device: String,
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
 }
 
 impl Mesh {
-    /// Largest packet of a client's on its way to another node, in bytes.
+    /// Returns the MTU in bytes for client packets that are forwarded to another node.
     pub fn ingress_mtu(&self) -> u32 {
         self.mtu.saturating_sub(CROSSING).max(LEAST_MTU)
     }
 }
 
-/// Another node.
+/// Another node in the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Which.
     pub node: NodeId,
-    /// Who it is in the mesh.
+    /// The peer's WireGuard public key.
     pub key: MeshKey,
-    /// Where it says that it is reached. Where its last packet that could be believed came from counts more.
+    /// The peer's advertised endpoint. The source of its last authenticated packet takes precedence.
     pub endpoint: SocketAddr,
-    /// What it may send from.
+    /// The source addresses that the peer may use (WireGuard's allowed IPs).
     pub prefixes: BTreeSet<IpSubnet>,
-    /// Its number here.
+    /// The conntrack zone that identifies the peer on this node.
     #[serde(default, skip_serializing_if = "Zone::is_none")]
     pub zone: Zone,
 }
 
-/// How another node fares, as this one's end of the mesh knows it.
+/// The status of a mesh peer as seen from this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerState {
-    /// Who.
+    /// The peer's WireGuard public key.
     pub key: MeshKey,
-    /// Where it was last heard of, or says that it is.
+    /// The source of the peer's last packet, or else its advertised endpoint.
     pub endpoint: SocketAddr,
-    /// How long ago it last agreed on a key with this one, in ms; `None`: not since it is known, or too long ago.
+    /// Milliseconds since the last handshake. `None` if there was none since the peer was added, or it was too long
+    /// ago.
     pub heard: Option<u64>,
-    /// It has answered when it was asked just now.
+    /// Whether the peer responded to the probe that was just sent.
     pub answers: bool,
 }
 
-/// Which packets come whole to the other nodes.
+/// The result of probing the path MTU to all peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lengths {
-    /// Bytes of the longest that comes to each that has answered; `None`: no one has.
+    /// The size in bytes of the largest packet that reached every responding peer. `None` if no peer responded.
     pub longest: Option<u32>,
-    /// How many have not.
+    /// The number of peers that did not respond.
     pub silent: usize,
 }
 
-/// Prefixes without those that lie within another one, in order: what a set of intervals can hold.
+/// Sorts prefixes and removes those contained in another prefix, as an nftables interval set requires.
 pub fn outermost(prefixes: impl IntoIterator<Item = IpSubnet>) -> Vec<IpSubnet> {
-    // A prefix sorts behind every other that holds it.
+    // A prefix sorts after every prefix that contains it.
     let sorted: BTreeSet<IpSubnet> = prefixes.into_iter().collect();
     let mut kept: Vec<IpSubnet> = Vec::new();
     for prefix in sorted {

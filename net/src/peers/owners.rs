@@ -1,18 +1,18 @@
-//! Who has an address: the longest prefix that it lies in.
+//! Finds the owner of an address by longest-prefix match.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
 use model::IpSubnet;
 
-/// Prefixes and whose they are, for one question a packet.
+/// A longest-prefix-match table from prefixes to their owners, built for one lookup per packet.
 #[derive(Debug, Clone)]
 pub struct Owners<T> {
     four: Vec<Level<T>>,
     six: Vec<Level<T>>,
 }
 
-/// The prefixes of one length.
+/// All prefixes of the same length.
 #[derive(Debug, Clone)]
 struct Level<T> {
     mask: u128,
@@ -25,7 +25,7 @@ impl<T> Default for Owners<T> {
     }
 }
 
-/// An address as a number that masks of its family apply to: to the left.
+/// Returns an address as a left-aligned 128-bit number, so that the same masks work for both families.
 fn bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(four) => u128::from(u32::from(four)) << 96,
@@ -34,14 +34,14 @@ fn bits(address: IpAddr) -> u128 {
 }
 
 impl<T: Copy + PartialEq> Owners<T> {
-    /// Of these prefixes; where two owners claim the same one the first has it, and the second is told.
+    /// Builds the table and also returns the rejected claims. If two owners claim the same prefix, the first wins.
     pub fn new(claims: impl IntoIterator<Item = (IpSubnet, T)>) -> (Self, Vec<(IpSubnet, T)>) {
         let mut owners = Self::default();
         let mut refused = Vec::new();
         for (prefix, owner) in claims {
             let levels = if prefix.is_ipv4() { &mut owners.four } else { &mut owners.six };
             let mask = u128::MAX.checked_shl(128 - u32::from(prefix.prefix())).unwrap_or(0);
-            // Longer masks are greater numbers and come first.
+            // Longer masks are numerically greater and come first.
             let at = levels.partition_point(|level| level.mask > mask);
             if levels.get(at).is_none_or(|level| level.mask != mask) {
                 levels.insert(at, Level { mask, owners: HashMap::new() });
@@ -55,7 +55,7 @@ impl<T: Copy + PartialEq> Owners<T> {
         (owners, refused)
     }
 
-    /// Whose an address is.
+    /// Returns the owner of the longest prefix that contains `address`.
     pub fn of(&self, address: IpAddr) -> Option<T> {
         let levels = if address.is_ipv4() { &self.four } else { &self.six };
         let bits = bits(address);

@@ -1,8 +1,8 @@
-//! How this node's kernel tells the other nodes apart, where they send it clients of published ports. Pure.
+//! Conntrack zones that identify the node at which published-port traffic entered the cluster. Pure.
 //!
-//! A client that enters the cluster at another node keeps its address, which says nothing of where it entered. What says so is
-//! the link address that netd gives its packets: it becomes the zone of the connection, the zone of an answer becomes its mark,
-//! and the mark chooses the route back.
+//! A client that enters at another node keeps its source address, which does not reveal the entry node. Instead, netd
+//! gives the client's packets a source MAC address that identifies that node. The MAC address determines the
+//! connection's zone, the zone determines the mark of reply packets, and the mark selects the route back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,40 +12,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::{Family, stable_hash};
 
-/// Upper half of all marks of Orca's: "or".
+/// The upper 16 bits of all of Orca's packet marks: "or" in ASCII.
 const MARK: u32 = 0x6f72_0000;
-/// Link addresses of the device: locally administered, then "or"; what follows says whose one is.
+/// The prefix of peer MAC addresses on the ingress interface: the locally administered bit, then "or" in ASCII. The
+/// last two bytes are the zone.
 const LINK: [u8; 4] = [2, 0x6f, 0x72, 0];
-/// Link address of this node's own end of the device.
+/// The MAC address of this node's ingress interface.
 pub const OWN_LINK: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
-/// Numbers that would stand for addresses with a meaning of their own: 169.254.1.1, 169.254.169.254.
+/// Zone numbers whose next hop would be an address that is already in use: 169.254.1.1 and 169.254.169.254.
 const MEANT_OTHERWISE: [u16; 2] = [0x0101, 0xa9fe];
 
-/// A number that another node has at this one.
+/// The conntrack zone number that identifies another node on this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Zone(u16);
 
 impl Zone {
-    /// No other node: what is still to find its way.
+    /// No node. Used for packets whose route has not been chosen yet.
     pub const NONE: Self = Self(0);
 
-    /// Whether it is [`NONE`](Self::NONE).
+    /// Returns whether this is [`Self::NONE`].
     pub fn is_none(&self) -> bool {
         *self == Self::NONE
     }
 
-    /// Of packets that go there; the routing table for them has the same number.
+    /// Returns the mark of packets that are routed to this zone's node. Their routing table has the same number.
     pub const fn mark(self) -> u32 {
         MARK | self.0 as u32
     }
 
-    /// Whose mark that is.
+    /// Returns the zone encoded in `mark`, or `None` if the mark is not one of Orca's.
     pub const fn of_mark(mark: u32) -> Option<Self> {
         if mark & 0xffff_0000 == MARK { Some(Self(mark as u16)) } else { None }
     }
 
-    /// The next hop on the way there.
+    /// Returns the next hop of the route to this zone's node.
     pub const fn next_hop(self, family: Family) -> IpAddr {
         match family {
             Family::V4 => IpAddr::V4(Ipv4Addr::new(169, 254, (self.0 >> 8) as u8, self.0 as u8)),
@@ -53,13 +54,14 @@ impl Zone {
         }
     }
 
-    /// Its link address. The number in it is in the host's byte order, as the packet filter reads numbers of zones.
+    /// Returns the MAC address of this zone's node. The zone number is in host byte order, which is how nftables reads
+    /// it.
     pub const fn link_address(self) -> [u8; 6] {
         let ([a, b, c, d], [e, f]) = (LINK, self.0.to_ne_bytes());
         [a, b, c, d, e, f]
     }
 
-    /// Whose link address that is.
+    /// Returns the zone encoded in a peer's MAC address, or `None` for any other address.
     pub fn of_link_address(address: [u8; 6]) -> Option<Self> {
         let [a, b, c, d, e, f] = address;
         let zone = Self(u16::from_ne_bytes([e, f]));
@@ -67,7 +69,7 @@ impl Zone {
     }
 }
 
-/// The number of each node: the same whoever else is there, but for two of the same digest.
+/// Assigns a zone to each node. A node's zone does not depend on the other nodes unless their hashes collide.
 pub fn zones(nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, Zone> {
     let mut taken: BTreeSet<u16> = MEANT_OTHERWISE.into_iter().chain([0, u16::MAX]).collect();
     let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
@@ -80,16 +82,16 @@ pub fn zones(nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, Zone> 
     nodes.into_iter().filter_map(number).collect()
 }
 
-/// What addresses within the tunnel begin with.
+/// The /64 prefix of node addresses inside the tunnel.
 const INNER: u128 = 0xfd6f_7263_6100_0000 << 64;
 
-/// A node's address within the tunnel: what carries clients' packets bears it.
+/// Returns a node's address inside the tunnel, which is used for the packets that encapsulate client traffic.
 pub fn inner_address(node: NodeId) -> Ipv6Addr {
     let own = stable_hash(&[b"inner", node.to_string().as_bytes()]);
     Ipv6Addr::from(INNER | u128::from(own))
 }
 
-/// All of them.
+/// Returns the subnet that contains the tunnel addresses of all nodes.
 pub fn inner_subnet() -> Option<IpSubnet> {
     IpSubnet::new(Ipv6Addr::from(INNER).into(), 64)
 }
@@ -118,7 +120,7 @@ mod tests {
 
     #[test]
     fn numbers_are_pinned() {
-        // Connections of clients outlive the daemon, and so must what their zones mean.
+        // Client connections outlive the daemon, so a node's zone must not change.
         let node = NodeId::from_random(1);
         assert_eq!(zones([node])[&node], Zone(PINNED));
         assert_eq!(zones([node, NodeId::from_random(2)])[&node], Zone(PINNED));

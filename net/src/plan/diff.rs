@@ -1,4 +1,4 @@
-//! What to do so that devices, addresses and routes are as planned.
+//! Computes the actions that bring interfaces, addresses and routes in line with a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,34 +8,36 @@ use model::{IpSubnet, Link};
 use super::{AttachmentPlan, Family, MeshPlan, NetworkPlan, NodePlan, VipPlan};
 use crate::peers::Zone;
 
-/// What the kernel has that carries this node's key.
+/// The interfaces, addresses and routes in the kernel that belong to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// Host sides of veth pairs whose names begin with this node's prefix.
+    /// The interfaces whose names start with this node's prefix, such as the host sides of veth pairs.
     pub devices: BTreeSet<String>,
-    /// Devices that this node made under other names: of VLANs, and those by which packets come in again.
+    /// The interfaces that this node created under other names: VLAN interfaces and the re-injection veth pair.
     pub marked: BTreeSet<String>,
-    /// Addresses on the loopback device that are this node's.
+    /// This node's addresses on the loopback interface.
     pub loopback: BTreeSet<IpAddr>,
-    /// Routes of whole subnets to the loopback device, with their source addresses.
+    /// Subnet routes to the loopback interface, each with its source address.
     pub subnets: BTreeMap<IpSubnet, IpAddr>,
-    /// Routes to other nodes, with their source addresses.
+    /// Routes to other nodes, each with its source address.
     pub foreign: BTreeMap<IpSubnet, IpAddr>,
-    /// Other nodes to which routes are chosen by mark.
+    /// The zones of the nodes for which a policy routing rule selects routes by mark.
     pub ways: BTreeSet<Zone>,
-    /// Of these, those whose routes are there, by family.
+    /// The zones whose mark-based routing is in place, per address family.
     pub led: BTreeSet<(Family, Zone)>,
-    /// Which device single addresses are at: containers' by their routes, the node's own on its bridge devices by themselves.
+    /// The interface of each single address: the target of a container's host route, or the bridge that holds a gateway
+    /// address.
     pub at: BTreeMap<IpAddr, String>,
-    /// Devices that are ports of a bridge device, and of which.
+    /// Maps each bridge port to its bridge.
     pub ports: BTreeMap<String, String>,
-    /// Devices that are switched off.
+    /// The interfaces that are down.
     pub down: BTreeSet<String>,
 }
 
 impl Observed {
-    /// What the kernel has when everything is as planned. Of the devices that macvlan networks lie on, which may be the host's,
-    /// those that are in `made` are Orca's.
+    /// Returns the state that the kernel has after `plan` is applied.
+    ///
+    /// A macvlan or ipvlan parent interface may belong to the host. It counts as Orca's only if it is in `made`.
     pub fn of(plan: &NodePlan, made: &BTreeSet<String>) -> Self {
         let (devices, parents) = devices(plan);
         let marked = made.intersection(&parents).cloned().collect();
@@ -56,7 +58,7 @@ impl Observed {
         }
     }
 
-    /// Takes in further containers on networks that are there.
+    /// Adds the containers of a partial plan whose networks already exist.
     pub(crate) fn add(&mut self, part: &NodePlan) {
         let (at, ports) = places(part);
         self.devices.extend(devices(part).0);
@@ -65,70 +67,69 @@ impl Observed {
     }
 }
 
-/// One change to devices, addresses or routes. Carrying one out twice does no harm.
+/// One idempotent change to interfaces, addresses or routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action<'a> {
-    /// Delete a veth pair, and with it its routes.
+    /// Deletes an interface, such as a veth pair, together with its routes.
     RemoveDevice(String),
-    /// Delete a subnet's route.
+    /// Deletes a subnet's route.
     RemoveSubnet(IpSubnet),
-    /// Delete an address of the loopback device.
+    /// Deletes an address from the loopback interface.
     RemoveAddress(IpAddr),
-    /// Add an address to the loopback device.
+    /// Adds an address to the loopback interface.
     AddAddress(IpAddr),
-    /// Route a subnet to the loopback device, so that the host's own packets to virtual addresses have somewhere to
-    /// go, and packets to addresses that nobody has never leave by the default route. IPv6 has no such routes: there
-    /// the subnet is unreachable but for the addresses that containers have, and each virtual address is the host's own.
+    /// Routes a subnet to the loopback interface.
+    ///
+    /// This gives the host's own packets to VIPs a route, and keeps packets to unassigned addresses off the default
+    /// route. IPv6 has no such routes. An IPv6 subnet is instead unreachable except for container addresses, and each
+    /// VIP is local to the host.
     AddSubnet {
-        /// The subnet.
         subnet: IpSubnet,
-        /// The host's address in it.
+        /// The host's address in the subnet.
         source: IpAddr,
     },
-    /// Delete a route to another node.
+    /// Deletes a route to another node.
     RemoveForeign(IpSubnet),
-    /// Make the device of the mesh, or adopt it.
+    /// Creates the mesh interface, or adopts the existing one.
     Mesh {
-        /// Its name.
+        /// The interface name.
         device: String,
-        /// Largest packet in bytes.
+        /// The MTU in bytes.
         mtu: u32,
     },
-    /// Choose no route by this mark any more.
+    /// Removes the mark-based routing for a zone.
     RemoveWay(Zone),
-    /// Make the device by which clients of published ports cross, or adopt it, and the ways that marks choose.
+    /// Creates or adopts the ingress interface, which carries published-port traffic between nodes, and sets up
+    /// mark-based routing.
     Ingress {
-        /// Its name.
+        /// The interface name.
         device: String,
-        /// Largest packet in bytes.
+        /// The MTU in bytes.
         mtu: u32,
-        /// Where to.
+        /// The zones that need a mark-based route.
         ways: BTreeSet<Zone>,
     },
-    /// Route what is at another node to the device of the mesh.
+    /// Routes a prefix on another node through the mesh interface.
     AddForeign {
-        /// Which addresses.
         prefix: IpSubnet,
-        /// The host's address in their network.
+        /// The host's address in the prefix's network.
         source: IpAddr,
-        /// The device.
+        /// The name of the mesh interface.
         device: String,
     },
-    /// Make what a network's containers are linked by, or adopt it: its bridge device, or the device of its VLAN.
+    /// Creates or adopts a network's bridge or VLAN interface.
     Link(&'a NetworkPlan),
-    /// Create a veth pair, or adopt the one that is there, and set up both sides.
+    /// Creates a veth pair or adopts the existing one, and configures both sides.
     Attach {
-        /// Which container, where.
         attachment: &'a AttachmentPlan,
-        /// On which network.
         network: &'a NetworkPlan,
-        /// Whether the device was there.
+        /// Whether the interface already exists.
         adopt: bool,
     },
 }
 
-/// What turns `observed` into `desired`, in the order in which to do it: what is stale goes first, so that its names
-/// and addresses are free.
+/// Returns the ordered actions that turn `observed` into `desired`. Removals come first to free their names and
+/// addresses.
 pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
     let (devices, marked) = devices(desired);
     let (subnets, addresses, foreign) = (subnets(desired), addresses(desired), foreign(desired));
@@ -137,7 +138,7 @@ pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
     actions.extend(observed.devices.difference(&devices).cloned().map(Action::RemoveDevice));
     actions.extend(observed.marked.difference(&marked).cloned().map(Action::RemoveDevice));
     let stale = |(prefix, source): &(&IpSubnet, &IpAddr)| foreign.get(prefix) != Some(*source);
-    // Those of a device that goes, go with it.
+    // If the mesh interface is removed, the kernel deletes its routes too.
     let gone = observed.foreign.iter().filter(stale).filter(|_| desired.mesh.is_some());
     actions.extend(gone.map(|(prefix, _)| Action::RemoveForeign(*prefix)));
     let ways = ways(desired);
@@ -177,20 +178,21 @@ fn routed(plan: &NodePlan) -> impl Iterator<Item = &NetworkPlan> {
     plan.networks.iter().filter(|network| network.link == Link::Routed)
 }
 
-/// Subnets of routed networks, and their IPv6 virtual addresses, each with the node's own address in it.
+/// Returns the subnets and IPv6 VIPs of routed networks, each with the node's gateway address.
 fn subnets(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
     let whole = routed(plan).flat_map(|network| &network.subnets).map(|side| (side.subnet, side.gateway));
     whole.chain(plan.vips.iter().filter_map(|vip| own_route(plan, vip))).collect()
 }
 
-/// The route by which the host's own packets to an IPv6 virtual address come to where they are translated.
+/// Returns the route that lets the host's own packets to an IPv6 VIP reach DNAT.
 fn own_route(plan: &NodePlan, vip: &VipPlan) -> Option<(IpSubnet, IpAddr)> {
     let family = Family::of(vip.address);
     let network = plan.network(vip.network).filter(|network| network.link == Link::Routed && family == Family::V6)?;
     Some((IpSubnet::new(vip.address, family.width())?, network.side(family)?.gateway))
 }
 
-/// What of routed networks is at other nodes, each with the node's own address in its network.
+/// Returns the prefixes of routed networks that are on other nodes, each with this node's gateway address in that
+/// network.
 fn foreign(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
     let sides = routed(plan).flat_map(|network| network.subnets.iter().map(move |side| (network.id, side)));
     let of_side = |(id, side): (_, &super::SubnetPlan)| {
@@ -200,19 +202,20 @@ fn foreign(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
     sides.flat_map(of_side).collect()
 }
 
-/// The marks that choose routes: those of other nodes, and of what has still to find its way. None where no client crosses.
+/// Returns the zones that need mark-based routing: one per peer, plus the zone for packets whose route is not chosen
+/// yet. Empty if the routing mesh is unused.
 fn ways(plan: &NodePlan) -> BTreeSet<Zone> {
     let Some((mesh, _)) = plan.crossing().filter(|(mesh, _)| mesh.ingress.is_some()) else { return BTreeSet::new() };
     mesh.peers.iter().map(|peer| peer.zone).chain([Zone::NONE]).collect()
 }
 
-/// Addresses of the loopback device.
+/// Returns the addresses to assign to the loopback interface.
 fn addresses(plan: &NodePlan) -> BTreeSet<IpAddr> {
     let next_hop = routed(plan).next().map(|_| Family::V4.next_hop());
     subnets(plan).into_values().chain(next_hop).collect()
 }
 
-/// Which device each container's address is at, and each bridge network's gateway; and which devices are ports of a bridge.
+/// Returns the interface of each routed container address and bridge gateway, and the bridge of each bridge port.
 fn places(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String>) {
     let (mut at, mut ports) = (BTreeMap::new(), BTreeMap::new());
     for network in plan.networks.iter().filter(|network| matches!(network.link, Link::Bridge { .. })) {
@@ -232,7 +235,8 @@ fn places(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String
     (at, ports)
 }
 
-/// Devices of Orca's, and those that macvlan networks lie on.
+/// Returns the interfaces that have this node's name prefix, and separately the re-injection pair and the macvlan and
+/// ipvlan parents.
 fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
     let meets_host = |a: &&AttachmentPlan| plan.network(a.network).is_some_and(NetworkPlan::meets_host);
     let mut devices: BTreeSet<String> = plan.attachments.iter().filter(meets_host).map(|a| plan.device(a)).collect();
@@ -258,7 +262,7 @@ mod tests {
     use crate::plan::sample::{plan, small_plans};
     use proptest::prelude::*;
 
-    /// What the kernel holds after an action.
+    /// Simulates the effect of an action on the kernel's state.
     fn carry_out(observed: &mut Observed, action: &Action<'_>, plan: &NodePlan) {
         match action {
             Action::RemoveDevice(name) => {
@@ -300,7 +304,7 @@ mod tests {
             Action::RemoveSubnet(subnet) => assert!(observed.subnets.remove(subnet).is_some()),
             Action::RemoveAddress(address) => {
                 assert!(observed.loopback.remove(address));
-                // The kernel drops routes whose source address goes.
+                // The kernel deletes a route when its source address is removed.
                 observed.subnets.retain(|_, source| source != address);
                 observed.foreign.retain(|_, source| source != address);
             }

@@ -1,37 +1,35 @@
-//! What others have changed of what this node has in the kernel.
+//! Detects changes that other programs made to this node's kernel objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{Family, NodeKey, Observed};
 
-/// What kind of thing it is that others have changed.
+/// The kind of object that was changed outside Orca.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// A device.
+    /// A network interface.
     Device,
-    /// An address of a device.
+    /// An address of an interface.
     Address,
-    /// A route.
     Route,
-    /// A rule that chooses routes.
+    /// A policy routing rule.
     Rule,
-    /// The packet filter's tables.
+    /// An nftables table.
     Filter,
-    /// A parameter of the kernel.
+    /// A sysctl.
     Setting,
-    /// Names and published ports, which netd holds.
+    /// The DNS records and published ports that netd holds.
     Names,
-    /// Other nodes, as the kernel's WireGuard knows them.
+    /// A peer of the kernel's WireGuard interface.
     Peer,
 }
 
 impl Part {
-    /// All of them.
     pub const ALL: [Self; 8] =
         [Self::Device, Self::Address, Self::Route, Self::Rule, Self::Filter, Self::Setting, Self::Names, Self::Peer];
 
-    /// In one word.
+    /// Returns the kind as a lowercase word.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Device => "device",
@@ -46,12 +44,11 @@ impl Part {
     }
 }
 
-/// One thing that is not as this node has left it.
+/// One difference between the state that this node applied and the kernel's current state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// What kind of thing.
     pub part: Part,
-    /// Which, and what is wrong with it, in words.
+    /// A description of the object and how it changed.
     pub what: String,
 }
 
@@ -62,7 +59,7 @@ impl fmt::Display for Difference {
 }
 
 impl Observed {
-    /// What this and another one have in common: of what was left in the kernel, what is still wanted there.
+    /// Returns the objects that are in both states, for example those that were applied earlier and are still desired.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         Self {
@@ -89,8 +86,10 @@ fn both_of<K: Ord + Clone, V: PartialEq + Clone>(one: &BTreeMap<K, V>, other: &B
     one.iter().filter(is_same).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// What the kernel lacks of what the node of this key has left there. What went with something else is not named again; what is there besides is
-/// no harm, or the next plan's to remove.
+/// Returns the objects that this node applied and that are now missing or changed in `found`.
+///
+/// Objects that disappeared as a result of another reported change are omitted. Extra objects are ignored: they are
+/// harmless, or the next plan removes them.
 pub fn drift(key: &NodeKey, left: &Observed, found: &Observed) -> Vec<Difference> {
     let mut all = Vec::new();
     let mut note = |part, what: String| all.push(Difference { part, what });
@@ -116,7 +115,7 @@ pub fn drift(key: &NodeKey, left: &Observed, found: &Observed) -> Vec<Difference
         }
     }
     for (address, device) in left.at.iter().filter(|(_, device)| is_there(device)) {
-        // Routes go with the address that they have as their source.
+        // The kernel deletes a route when its source address is removed.
         let went_along = addresses.iter().any(|lost| Family::of(**lost) == Family::of(*address));
         if found.at.get(address) != Some(device) && !went_along {
             note(Part::Route, format!("address {address} is no longer at device {device}"));

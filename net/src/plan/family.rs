@@ -1,28 +1,27 @@
-//! IPv4 and IPv6, which share every rule and no packet.
+//! IP address families. IPv4 and IPv6 use the same rules but are handled separately.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::IpSubnet;
 use serde::{Deserialize, Serialize};
 
-/// An address family.
+/// An IP address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Family {
     V4,
     V6,
 }
 
 impl Family {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::V4, Self::V6];
 
-    /// The family of an address.
+    /// Returns the family of `address`.
     pub const fn of(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// Where a packet is sent that is to come in again by a pair of the node's own devices, and the next hop there.
+    /// Returns the address to which re-injected packets are sent through the node's veth pair, and the next hop for
+    /// that address.
     pub const fn back(self) -> [IpAddr; 2] {
         match self {
             Self::V4 => [IpAddr::V4(Ipv4Addr::new(169, 254, 1, 2)), IpAddr::V4(Ipv4Addr::new(169, 254, 1, 3))],
@@ -33,8 +32,10 @@ impl Family {
         }
     }
 
-    /// The next hop of every route inside a container: one link-local address of the host's, the same on every veth, so
-    /// that no network needs an address of its own for that.
+    /// Returns the next hop of every route inside a container.
+    ///
+    /// It is a link-local address of the host that is the same on every veth, so networks need not reserve an address
+    /// for it.
     pub const fn next_hop(self) -> IpAddr {
         match self {
             Self::V4 => IpAddr::V4(super::NEXT_HOP),
@@ -42,7 +43,7 @@ impl Family {
         }
     }
 
-    /// All addresses.
+    /// Returns the unspecified address, `0.0.0.0` or `::`.
     pub const fn unspecified(self) -> IpAddr {
         match self {
             Self::V4 => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -50,7 +51,7 @@ impl Family {
         }
     }
 
-    /// Bits of an address.
+    /// Returns the length of an address in bits.
     pub const fn width(self) -> u8 {
         match self {
             Self::V4 => 32,
@@ -58,7 +59,7 @@ impl Family {
         }
     }
 
-    /// Whether a subnet is of this family.
+    /// Returns whether `subnet` belongs to this family.
     pub const fn has(self, subnet: &IpSubnet) -> bool {
         subnet.is_ipv4() == matches!(self, Self::V4)
     }

@@ -1,6 +1,7 @@
-//! A stable hash: names and slot tables must come out the same in every release and on every node.
+//! A stable hash. Names and slot tables must be identical in every release and on every node.
 
-/// FNV-1a over the parts (each closed by its length), finished with splitmix64 so that every bit depends on all.
+/// Hashes `parts` with FNV-1a, appending each part's length. A final splitmix64 step makes every output bit depend on
+/// every input bit.
 pub(crate) fn stable_hash(parts: &[&[u8]]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325u64;
     let mut feed = |byte: u8| hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -14,7 +15,7 @@ pub(crate) fn stable_hash(parts: &[&[u8]]) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The low digits of a number in base 36.
+/// Formats the lowest `digits` digits of `value` in base 36.
 pub(crate) fn base36(mut value: u64, digits: usize) -> String {
     let mut text = vec![b'0'; digits];
     for digit in text.iter_mut().rev() {

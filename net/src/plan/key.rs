@@ -1,4 +1,4 @@
-//! Names that a node gives to kernel objects.
+//! Derives the names of a node's kernel objects.
 
 use std::fmt;
 
@@ -7,88 +7,96 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::hash::{base36, stable_hash};
 
-/// Digits of a key: 36^6 are two thousand million, enough to tell the daemons of one kernel apart.
+/// The number of base-36 digits in a key. 36^6 is about two billion, enough to distinguish the daemons that share a
+/// kernel.
 const KEY_LEN: usize = 6;
-/// Digits of a device's own part. With "o" and the key they make the 15 characters that a device name may have.
+/// The number of digits in an interface name's suffix. With "o" and the key, the name has the maximum length of 15
+/// characters.
 const DEVICE_LEN: usize = 8;
 
-/// Six characters of 0-9 and a-z that tell this node's devices, tables and cgroups from another daemon's on the same
-/// kernel. All keys are equally long, so none is a prefix of another.
+/// Six characters from `0-9a-z` that distinguish this node's interfaces, tables and cgroups from those of other daemons
+/// on the same kernel.
+///
+/// All keys have the same length, so no key is a prefix of another.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct NodeKey(String);
 
 impl NodeKey {
-    /// The key of a node.
+    /// Derives the key from a node ID.
     pub fn of(node: NodeId) -> Self {
         Self(base36(stable_hash(&[b"node", node.to_string().as_bytes()]), KEY_LEN))
     }
 
-    /// The key itself.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// What the names of all this node's devices begin with.
+    /// Returns the name prefix of this node's interfaces.
     pub fn device_prefix(&self) -> String {
         format!("o{}", self.0)
     }
 
-    /// Name of the host's side of a veth pair: 15 characters, derived, so that a restarted daemon finds it again.
+    /// Returns the 15-character name of the host side of a veth pair. The name is deterministic, so a restarted daemon
+    /// finds the interface again.
     pub fn device(&self, container: ContainerId, network: NetworkId) -> String {
         let hash = stable_hash(&[b"veth", &container.digits(), network.to_string().as_bytes()]);
         ["o", &self.0, &base36(hash, DEVICE_LEN)].concat()
     }
 
-    /// Name of the device of the mesh. None of the others is as short.
+    /// Returns the name of the mesh interface. It is shorter than all other interface names, so it cannot collide with
+    /// them.
     pub fn mesh(&self) -> String {
         format!("o{}mesh", self.0)
     }
 
-    /// Name of the device by which clients of published ports cross to other nodes. It is shorter than the others, too.
+    /// Returns the name of the interface that carries published-port traffic between nodes. It is shorter than veth and
+    /// bridge names, so it cannot collide with them.
     pub fn ingress(&self) -> String {
         format!("o{}ingress", self.0)
     }
 
-    /// Names of the two devices by which packets come in again that the host's own rules have let pass: by the first they leave. They do
-    /// not begin as containers' do, since what comes by them is from outside.
+    /// Returns the name of the sending side of the veth pair that re-injects packets accepted by the host firewall.
+    ///
+    /// Neither side has the prefix of container interfaces, because the packets are external traffic.
     pub fn asks(&self) -> String {
         format!("q{}asks", self.0)
     }
 
-    /// See [`asks`](Self::asks): by this one they come.
+    /// Returns the name of the receiving side of the veth pair that re-injects packets accepted by the host firewall.
     pub fn asked(&self) -> String {
         format!("q{}asked", self.0)
     }
 
-    /// Priority of the rules that choose routes by mark: before the main table's, and another one for each daemon of a kernel.
+    /// Returns the priority of the policy routing rules that select routes by mark. The rules precede the main table,
+    /// and the priority differs between daemons on one kernel.
     pub fn rule_priority(&self) -> u32 {
         10_000 + (stable_hash(&[b"rule", self.0.as_bytes()]) % 10_000) as u32
     }
 
-    /// Name of a network's bridge device.
+    /// Returns the name of a network's bridge interface.
     pub fn bridge(&self, network: NetworkId) -> String {
         let hash = stable_hash(&[b"bridge", network.to_string().as_bytes()]);
         format!("o{}{}", self.0, base36(hash, DEVICE_LEN))
     }
 
-    /// Marks devices whose names are not Orca's to choose.
+    /// Returns the alias that marks an interface as this node's when Orca cannot choose its name.
     pub fn alias(&self) -> String {
         format!("orca {}", self.0)
     }
 
-    /// Name of this node's nftables table.
+    /// Returns the name of this node's nftables table.
     pub fn table(&self) -> String {
         format!("orca_{}", self.0)
     }
 
-    /// Marks the IPv6 addresses that this node puts on the loopback device, which can bear no label: their routes have
-    /// this metric.
+    /// Returns the route metric that identifies this node's IPv6 addresses on the loopback interface. IPv6 addresses
+    /// cannot have a label.
     pub fn address_metric(&self) -> u32 {
         0x6f00_0000 | (stable_hash(&[b"metric", self.0.as_bytes()]) as u32 & 0x00ff_ffff)
     }
 
-    /// Label of the IPv4 addresses that this node puts on the loopback device.
+    /// Returns the label of this node's IPv4 addresses on the loopback interface.
     pub fn address_label(&self) -> String {
         format!("lo:o{}", self.0)
     }
@@ -117,7 +125,7 @@ mod tests {
 
     #[test]
     fn names_are_pinned() {
-        // A restarted daemon of any later release must find these again.
+        // A restarted daemon of any later release must derive the same names.
         let key = NodeKey::of(NodeId::from_random(1));
         let device = key.device(ContainerId::from_random([7; 32]), NetworkId::from_random(2));
         assert_eq!((key.as_str(), device.as_str()), ("2iaz4p", "o2iaz4parex5j33"));

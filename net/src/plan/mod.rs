@@ -1,10 +1,11 @@
-//! What a node's network should be, as plain data, and the decisions that follow from it alone. Pure.
+//! The desired state of a node's network as plain data, and the logic that depends only on it. Pure.
 //!
-//! [`NodePlan`] is the whole; [`validate`](NodePlan::validate) refuses what cannot be carried out, by name, and
-//! [`sift`](NodePlan::sift) leaves it out;
-//! [`diff()`] compares devices, addresses and routes with what the kernel has, [`drift()`] what was left there with what is found;
-//! [`slots()`] fills balancing tables;
-//! [`NodeKey`] makes every name that this node gives to a kernel object.
+//! - [`NodePlan`] is the complete desired state. [`NodePlan::validate`] rejects an item that cannot be applied and
+//!   names it, and [`NodePlan::sanitize`] removes such items.
+//! - [`diff()`] compares the planned interfaces, addresses and routes with the kernel's.
+//! - [`drift()`] compares the last applied state with the kernel's current state.
+//! - [`fill_slots`] fills load balancer tables.
+//! - [`NodeKey`] derives the names of all of this node's kernel objects.
 
 mod diff;
 mod drift;
@@ -35,179 +36,180 @@ pub use key::NodeKey;
 pub use sift::{Fault, Item};
 pub use slots::{MAX_BACKENDS, SizeClass, slots, slots_after};
 
-/// The IPv4 next hop inside a container: on the host's loopback, where it answers ARP on every veth.
+/// The IPv4 next hop inside every container. It is assigned to the host's loopback interface, so the host answers ARP
+/// for it on every veth.
 pub const NEXT_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 
-/// Everything about one node's network.
+/// The desired state of one node's network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePlan {
-    /// From which the names of devices and tables derive.
+    /// The key from which interface and table names are derived.
     pub node_key: NodeKey,
     /// Networks that this node serves.
     pub networks: Vec<NetworkPlan>,
-    /// Containers of this node on those networks.
+    /// The attachments of this node's containers to its networks.
     pub attachments: Vec<AttachmentPlan>,
-    /// Virtual addresses.
+    /// Virtual IPs of services.
     pub vips: Vec<VipPlan>,
     /// Published ports.
     pub ports: Vec<PortPlan>,
-    /// The way to other nodes; `None` for a node that is alone.
+    /// The mesh to other nodes. `None` on a single node.
     #[serde(default)]
     pub mesh: Option<MeshPlan>,
-    /// Who may reach published ports.
+    /// The rules that restrict which clients may reach published ports.
     #[serde(default)]
     pub firewall: Firewall,
-    /// The host has rules of its own for incoming packets, which published ports are held to. [`crate::Network`] finds that out by itself.
+    /// Whether the host firewall has input rules, which then also apply to published ports. [`crate::Network`] detects
+    /// this automatically.
     #[serde(skip)]
     pub host_filters: bool,
-    /// Addresses of tasks that run, on whichever node.
+    /// The addresses of running tasks on all nodes.
     #[serde(default)]
     pub running: BTreeSet<IpAddr>,
-    /// Those of them that no new connection is led to from here any more.
+    /// The addresses of running tasks to which this node no longer sends new connections.
     #[serde(default)]
     pub draining: BTreeSet<IpAddr>,
-    /// Addresses at other nodes that were given up with these: whoever asks there is refused, as nobody else will.
+    /// The addresses of orphaned tasks on nodes that are down. This node rejects traffic to them, because their own
+    /// node cannot.
     #[serde(default)]
     pub lost: BTreeSet<IpAddr>,
 }
 
-/// The way to other nodes.
+/// The desired state of the mesh between this node and the other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshPlan {
-    /// This node's end, and who is at the others.
+    /// This node's WireGuard configuration and its peers.
     pub mesh: Mesh,
-    /// Which addresses of this node's networks are at other nodes.
+    /// For each of this node's networks, the prefixes that are on other nodes.
     pub foreign: BTreeMap<NetworkId, Vec<IpSubnet>>,
-    /// Where clients of published ports are led to across nodes.
+    /// The published-port traffic that is forwarded between nodes.
     #[serde(default)]
     pub crossing: Crossing,
 }
 
-/// Published ports across nodes.
+/// The routing mesh: published-port backends that are reached across nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Crossing {
-    /// Backends on other nodes, each with the published ports (protocol and number) that forward to it, and its node for that port.
+    /// Backends on other nodes, each with the published ports (protocol and number) that forward to it, and its node
+    /// for that port.
     ///
     /// An address alone does not identify a backend: every node has the same addresses on its `bridge` network.
     pub away: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, Zone)>>,
-    /// What of this node other nodes may lead their clients to.
+    /// The local backends (address, protocol, port) to which other nodes may forward clients.
     pub here: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
 impl Crossing {
-    /// Whether nothing crosses.
+    /// Returns whether no traffic is forwarded between nodes.
     pub fn is_empty(&self) -> bool {
         self.away.is_empty() && self.here.is_empty()
     }
 
-    /// Whether something of a family does.
+    /// Returns whether any local or remote backend has an address of `family`.
     pub fn has(&self, family: Family) -> bool {
         self.away.keys().chain(self.here.iter().map(|(address, ..)| address)).any(|a| Family::of(*a) == family)
     }
 }
 
-/// One network as this node serves it.
+/// The desired state of one network on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkPlan {
-    /// Which network.
     pub id: NetworkId,
-    /// Its name, for messages.
+    /// The network's name, used in messages.
     pub name: String,
-    /// Its subnets, one a family at most.
+    /// The subnets, at most one per address family.
     pub subnets: Vec<SubnetPlan>,
-    /// No way out.
+    /// Whether containers are denied external access.
     pub internal: bool,
-    /// Largest packet in bytes; `None`: 1500.
+    /// The MTU in bytes. Defaults to 1500.
     pub mtu: Option<u32>,
-    /// How its containers are linked.
+    /// The driver that connects the network's containers.
     pub link: Link,
-    /// Its containers do not reach each other, but at virtual addresses and published ports.
+    /// Whether containers are isolated from each other, except through VIPs and published ports.
     pub apart: bool,
-    /// What leaves for the outside keeps its source address.
+    /// Whether outbound traffic keeps its source address instead of being masqueraded.
     pub own_source: bool,
 }
 
-/// A network's addresses of one family.
+/// A network's subnet and gateway for one address family.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubnetPlan {
-    /// The subnet.
     pub subnet: IpSubnet,
-    /// The node's own address in it: from it the host speaks to its containers, and containers find the host there.
+    /// The node's address in the subnet. The host uses it as the source towards containers, and containers reach the
+    /// host at it.
     pub gateway: IpAddr,
 }
 
-/// One container on one network.
+/// The attachment of one container to one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachmentPlan {
-    /// Which container.
     pub container: ContainerId,
-    /// Where its network namespace is bound.
+    /// The path at which the container's network namespace is bind-mounted.
     pub netns: PathBuf,
-    /// Which network.
     pub network: NetworkId,
-    /// Name of the device inside the container: `eth0` and so on.
+    /// The interface name inside the container, such as `eth0`.
     pub interface: String,
-    /// Its addresses, one a family at most.
+    /// The container's addresses, at most one per address family.
     pub addresses: Vec<IpAddr>,
-    /// Link address of its device; `None`: the kernel's choice.
+    /// The interface's MAC address. If `None`, the kernel chooses one.
     pub mac: Option<[u8; 6]>,
-    /// Further addresses of its device, for its link alone.
+    /// Additional link-local addresses of the interface.
     #[serde(default)]
     pub link_local: Vec<IpAddr>,
-    /// Kernel parameters of its device, as [`model::AttachmentSpec`] has them.
+    /// The interface's sysctls, in the format of [`model::AttachmentSpec`].
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
-    /// Families whose way out leads here; without effect on an internal network.
+    /// The address families whose default route uses this interface. Ignored on an internal network.
     pub ways_out: Vec<Family>,
-    /// What of the node itself it may reach.
+    /// The host resources that the container may access.
     #[serde(default)]
     pub reach: Reach,
 }
 
-/// What a container may reach besides other containers, published ports and the outside.
+/// The destinations that a container may reach in addition to other containers, published ports and external networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
-    /// The node's own ports.
+    /// Whether the container may reach the host's own ports.
     pub host: bool,
-    /// Addresses of the node's links, such as that of a cloud's metadata.
+    /// The allowed addresses on the host's local links, such as a cloud metadata endpoint.
     pub link: BTreeSet<IpAddr>,
 }
 
-/// A virtual address: every port of it leads to one of the backends.
+/// A virtual IP (VIP). Connections to any of its ports are forwarded to one of the backends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipPlan {
-    /// On which network.
     pub network: NetworkId,
-    /// The address, inside the network's subnet of its family.
+    /// The VIP, which lies in the network's subnet of the same family.
     pub address: IpAddr,
-    /// Where its connections go, all of its family; with none they are refused.
+    /// The backend addresses, all of the VIP's family. If empty, connections are refused.
     pub backends: Vec<IpAddr>,
-    /// Those of one client's address all go to the same one.
+    /// Whether all connections from one client address go to the same backend.
     #[serde(default)]
     pub affinity: bool,
 }
 
-/// A port of the node that leads to containers.
+/// A published port: a port on the node that is forwarded to containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortPlan {
-    /// tcp or udp.
     pub protocol: Protocol,
-    /// Port on the node, never 0.
+    /// The port number on the node. Never 0.
     pub published: u16,
-    /// Only on this address of the node, or on all of its family if it is unspecified; `None`: on all.
+    /// The host address to publish on. An unspecified address means all addresses of its family, and `None` means all
+    /// addresses.
     pub host_ip: Option<IpAddr>,
-    /// Where its connections go, those of a family to backends of that family; with none they are refused.
+    /// The backends. A connection goes to a backend of the same address family. If there are no backends, connections
+    /// are refused.
     pub backends: Vec<SocketAddr>,
-    /// Backends see the node instead of the client.
+    /// Whether backends see the node's address instead of the client's.
     #[serde(default)]
     pub snat: bool,
-    /// Connections of one client's address all go to the same one.
+    /// Whether all connections from one client address go to the same backend.
     #[serde(default)]
     pub affinity: bool,
 }
 
 impl NodePlan {
-    /// A node without networks.
+    /// Returns a plan without networks.
     pub fn empty(node_key: NodeKey) -> Self {
         Self {
             node_key,
@@ -224,34 +226,35 @@ impl NodePlan {
         }
     }
 
-    /// Whether the host's own rules are asked about connections to published ports.
+    /// Returns whether connections to published ports must pass the host firewall's input rules.
     pub(crate) fn asks_host(&self) -> bool {
         self.host_filters && !self.ports.is_empty()
     }
 
-    /// The network of that id.
+    /// Returns the network with the given ID.
     pub fn network(&self, id: NetworkId) -> Option<&NetworkPlan> {
         self.networks.iter().find(|network| network.id == id)
     }
 
-    /// What of a network's addresses of a family is at other nodes.
+    /// Returns the prefixes of a network that are on other nodes, for one address family.
     pub fn foreign(&self, network: NetworkId, family: Family) -> impl Iterator<Item = IpSubnet> {
         let foreign = self.mesh.iter().filter_map(move |mesh| mesh.foreign.get(&network)).flatten();
         foreign.copied().filter(move |prefix| family.has(prefix))
     }
 
-    /// What of published ports crosses to other nodes, and comes from there; `None` if nothing does.
+    /// Returns the mesh and the routing mesh plan, or `None` if no published-port traffic is forwarded between nodes.
     pub(crate) fn crossing(&self) -> Option<(&Mesh, &Crossing)> {
         let mesh = self.mesh.as_ref().filter(|mesh| !mesh.crossing.is_empty())?;
         Some((&mesh.mesh, &mesh.crossing))
     }
 
-    /// Name of the host's side of an attachment's veth pair.
+    /// Returns the name of the host side of an attachment's veth pair.
     pub fn device(&self, attachment: &AttachmentPlan) -> String {
         self.node_key.device(attachment.container, attachment.network)
     }
 
-    /// The device that an attachment's packets come to the host by; `None` where they do not.
+    /// Returns the host interface on which an attachment's packets arrive, or `None` for macvlan and ipvlan, which
+    /// bypass the host.
     pub(crate) fn way_in(&self, attachment: &AttachmentPlan) -> Option<String> {
         match self.network(attachment.network)?.link {
             Link::Routed => Some(self.device(attachment)),
@@ -262,36 +265,36 @@ impl NodePlan {
 }
 
 impl NetworkPlan {
-    /// Whether its packets come to the host at all.
+    /// Returns whether the network's packets pass through the host's network stack.
     pub fn meets_host(&self) -> bool {
         self.link.parent().is_none()
     }
 
-    /// Its addresses of a family.
+    /// Returns the network's subnet and gateway for `family`.
     pub fn side(&self, family: Family) -> Option<&SubnetPlan> {
         self.subnets.iter().find(|side| family.has(&side.subnet))
     }
 }
 
 impl AttachmentPlan {
-    /// Its address of a family.
+    /// Returns the container's address of `family`.
     pub fn address(&self, family: Family) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|address| Family::of(*address) == family)
     }
 }
 
 impl PortPlan {
-    /// Whether it answers on addresses of a family.
+    /// Returns whether the port is published on addresses of `family`.
     pub(crate) fn is_on(&self, family: Family) -> bool {
         self.host_ip.is_none_or(|address| Family::of(address) == family)
     }
 
-    /// The one address that it is bound to, if it is bound to one.
+    /// Returns the host address if the port is bound to one specific address.
     pub(crate) fn host_address(&self) -> Option<IpAddr> {
         self.host_ip.filter(|address| !address.is_unspecified())
     }
 
-    /// The backends that connections of a family go to.
+    /// Returns the backends of `family`.
     pub(crate) fn backends_of(&self, family: Family) -> Vec<SocketAddr> {
         self.backends.iter().copied().filter(|backend| Family::of(backend.ip()) == family).collect()
     }

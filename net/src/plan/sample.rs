@@ -1,4 +1,4 @@
-//! Plans for tests.
+//! Plan fixtures for tests.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -8,12 +8,12 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Subnet `10.N.0.0/24` with gateway `10.N.0.G`.
+/// Returns subnet `10.N.0.0/24` with gateway `10.N.0.G`.
 fn side(n: u8, gateway: u8) -> SubnetPlan {
     SubnetPlan { subnet: format!("10.{n}.0.0/24").parse().unwrap(), gateway: Ipv4Addr::new(10, n, 0, gateway).into() }
 }
 
-/// Subnet `fd00:N::/64` with gateway `fd00:N::G`.
+/// Returns subnet `fd00:N::/64` with gateway `fd00:N::G`.
 fn side6(n: u8, gateway: u16) -> SubnetPlan {
     SubnetPlan {
         subnet: format!("fd00:{n}::/64").parse().unwrap(),
@@ -21,7 +21,7 @@ fn side6(n: u8, gateway: u16) -> SubnetPlan {
     }
 }
 
-/// A network `10.N.0.0/24` with gateway `10.N.0.1`.
+/// Returns network `10.N.0.0/24` with gateway `10.N.0.1`.
 pub(crate) fn network(n: u8, internal: bool) -> NetworkPlan {
     NetworkPlan {
         id: NetworkId::from_random(n.into()),
@@ -35,7 +35,7 @@ pub(crate) fn network(n: u8, internal: bool) -> NetworkPlan {
     }
 }
 
-/// Container `c` on network `n` with address `10.N.0.C`.
+/// Returns an attachment of container `c` to network `n` with address `10.N.0.C`.
 pub(crate) fn attachment(c: u8, n: u8, interface: &str) -> AttachmentPlan {
     AttachmentPlan {
         container: ContainerId::from_random([c; 32]),
@@ -51,8 +51,11 @@ pub(crate) fn attachment(c: u8, n: u8, interface: &str) -> AttachmentPlan {
     }
 }
 
-/// Two networks, one internal; three containers, one of them on both; a VIP each with and without backends; published
-/// tcp and udp ports, one on one address only, one without backends.
+/// Returns the base fixture, which has:
+/// - two networks, one of them internal
+/// - three containers, one of them on both networks
+/// - one VIP with backends and one without
+/// - published TCP and UDP ports, one bound to a single address and one without backends
 pub(crate) fn plan() -> NodePlan {
     let backend = |c, port| SocketAddr::new(Ipv4Addr::new(10, 1, 0, c).into(), port);
     let port = |protocol, published, host_ip: Option<&str>, backends| PortPlan {
@@ -100,7 +103,7 @@ pub(crate) fn plan() -> NodePlan {
     }
 }
 
-/// The sample where clients stay with a backend, at a virtual address and at a published port.
+/// Returns the dual-stack fixture with client affinity on one VIP and one published port.
 pub(crate) fn sticky_plan() -> NodePlan {
     let mut plan = dual_plan();
     plan.vips[0].affinity = true;
@@ -108,7 +111,7 @@ pub(crate) fn sticky_plan() -> NodePlan {
     plan
 }
 
-/// The sample with a bridge device for the first network.
+/// Returns the dual-stack fixture with the bridge driver on the first network.
 pub(crate) fn link_plan() -> NodePlan {
     let mut plan = dual_plan();
     plan.networks[0].link = Link::Bridge { name: None };
@@ -116,7 +119,8 @@ pub(crate) fn link_plan() -> NodePlan {
     plan
 }
 
-/// The sample on a node that is not alone: one peer has a part of the first network, and an address in between. A task was lost.
+/// Returns the dual-stack fixture with one peer and an orphaned task. The peer owns address blocks of the first network
+/// and one single address outside them.
 pub(crate) fn mesh_plan() -> NodePlan {
     let mut plan = dual_plan();
     plan.mesh = Some(mesh(&plan, 1));
@@ -139,7 +143,7 @@ fn mesh(plan: &NodePlan, n: u8) -> MeshPlan {
     MeshPlan { mesh, foreign: [(NetworkId::from_random(n.into()), foreign)].into(), crossing: Crossing::default() }
 }
 
-/// The same where clients of published ports cross between the two, one of which is hidden.
+/// Returns the mesh fixture with published ports that are forwarded between the two nodes. One of the ports uses SNAT.
 pub(crate) fn crossing_plan() -> NodePlan {
     let mut plan = mesh_plan();
     cross(&mut plan);
@@ -156,7 +160,7 @@ pub(crate) fn crossing_plan() -> NodePlan {
     plan
 }
 
-/// Has clients cross to and from the one peer.
+/// Enables routing mesh traffic to and from the plan's only peer.
 fn cross(plan: &mut NodePlan) {
     let ingress = plan.node_key.ingress();
     let Some(MeshPlan { mesh, crossing, .. }) = &mut plan.mesh else { return };
@@ -172,7 +176,8 @@ fn cross(plan: &mut NodePlan) {
         [("10.1.0.5".parse().unwrap(), Protocol::Tcp, 80), ("fd00:1::5".parse().unwrap(), Protocol::Tcp, 80)].into();
 }
 
-/// The sample with IPv6 on its first network, a published port on an IPv6 address, and a network that has IPv6 alone.
+/// Returns the base fixture with IPv6 on its first network, a port published on an IPv6 address, and an IPv6-only
+/// network.
 pub(crate) fn dual_plan() -> NodePlan {
     let mut plan = plan();
     plan.networks[0].subnets.push(side6(1, 1));
@@ -201,7 +206,7 @@ pub(crate) fn dual_plan() -> NodePlan {
     plan
 }
 
-/// Plans of a few networks and containers, all of one node.
+/// Generates plans for one node with a few networks and containers.
 pub(crate) fn small_plans() -> impl Strategy<Value = NodePlan> {
     let networks = proptest::collection::btree_set(1u8..6, 0..4);
     (
@@ -218,7 +223,7 @@ pub(crate) fn small_plans() -> impl Strategy<Value = NodePlan> {
                 .collect();
             let networks = networks
                 .into_iter()
-                // Every third has both families, every fifth IPv6 alone.
+                // Network 3 is dual-stack, and network 5 is IPv6-only.
                 .map(|n| {
                     let sides = match n {
                         5 => vec![side6(n, gateway.into())],

@@ -1,4 +1,5 @@
-//! A plan without what cannot be carried out: an address or a port that two claim keeps nobody else from the network. Pure.
+//! Removes invalid items from a plan, so that one conflicting address or port does not break networking for everything
+//! else. Pure.
 
 use std::net::IpAddr;
 
@@ -8,25 +9,22 @@ use super::validate::usable;
 use super::{AttachmentPlan, Family, NodePlan, PortPlan};
 use crate::Error;
 
-/// A part of a plan.
+/// Identifies one item of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Item {
-    /// A network, with all that is on it.
+    /// A network, including its attachments and VIPs.
     Network(NetworkId),
-    /// A container on one network.
+    /// The attachment of a container to a network.
     Attachment(ContainerId, NetworkId),
-    /// A virtual address.
     Vip(IpAddr),
-    /// A published port, and the address of the node that it is on; `None`: all.
+    /// A published port and its host address. `None` means all addresses.
     Port(Protocol, u16, Option<IpAddr>),
 }
 
-/// What cannot be carried out, and why not.
+/// A plan item that cannot be applied, with the reason.
 #[derive(Debug)]
 pub struct Fault {
-    /// Which part.
     pub item: Item,
-    /// What is wrong with it.
     pub error: Error,
 }
 
@@ -44,14 +42,14 @@ impl Item {
     }
 }
 
-/// Removes the last one that is meant; whether there was one.
+/// Removes the last matching element and returns whether there was one.
 fn remove_last<T>(all: &mut Vec<T>, is_meant: impl Fn(&T) -> bool) -> bool {
     let last = all.iter().rposition(is_meant);
     last.map(|at| all.remove(at)).is_some()
 }
 
 impl NodePlan {
-    /// Leaves out what cannot be carried out, and tells what that was; the rest is [valid](Self::validate).
+    /// Removes and returns the items that cannot be applied. The remaining plan passes [`Self::validate`].
     pub fn sift(&mut self) -> Vec<Fault> {
         let mut faults = Vec::new();
         if self.check().is_ok() {
@@ -83,8 +81,10 @@ impl NodePlan {
         }
     }
 
-    /// Leads nobody to where none of the plan's networks is: a task that was there before its network had another subnet is no fault of
-    /// its service.
+    /// Removes backends that are outside the plan's networks.
+    ///
+    /// A task may still have an address from its network's previous subnet, which must not invalidate the whole
+    /// service.
     fn lead_to_networks(&mut self) {
         let Self { networks, vips, ports, mesh, .. } = self;
         for vip in vips {

@@ -1,16 +1,16 @@
-//! Slot tables: which backend each slot of a balancer leads to.
+//! Slot tables, which map each slot of a load balancer to a backend.
 //!
-//! The kernel draws a slot at random for each new connection, so a backend's share is the number of its slots. Tables
-//! are filled as in Maglev (Eisenbud et al., NSDI 2016, section 3.4): shares differ by one slot at most, and the result
-//! depends on the set of backends alone. A table that follows another moves the fewest slots that even shares allow:
-//! when one backend of n goes or comes, its own share.
+//! The kernel picks a random slot for each new connection, so a backend's share of traffic is proportional to its
+//! number of slots. Tables are filled as in Maglev (Eisenbud et al., NSDI 2016, section 3.4): shares differ by at most
+//! one slot, and the result depends only on the set of backends. Updating a table moves as few slots as even shares
+//! allow. Adding or removing a backend moves only that backend's share.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
 use super::hash::stable_hash;
 
-/// How many slots a balancer has.
+/// The size of a load balancer's slot table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SizeClass {
     /// 64 slots, up to 16 backends.
@@ -21,14 +21,15 @@ pub enum SizeClass {
     Large,
 }
 
-/// The most backends that one balancer may have: four slots each in the largest table.
+/// The maximum number of backends per load balancer. Each then has four slots in the largest table.
 pub const MAX_BACKENDS: usize = 4096;
 
 impl SizeClass {
-    /// All classes, the smallest first.
+    /// All size classes in ascending order.
     pub const ALL: [Self; 3] = [Self::Small, Self::Medium, Self::Large];
 
-    /// The class for a number of backends: four slots each at least, so that shares differ by a quarter at most.
+    /// Returns the smallest class that gives each backend at least four slots, so that shares differ by at most a
+    /// quarter.
     pub const fn of(backends: usize) -> Self {
         match backends {
             0..=16 => Self::Small,
@@ -37,7 +38,7 @@ impl SizeClass {
         }
     }
 
-    /// Number of slots, a power of two.
+    /// Returns the number of slots, which is a power of two.
     pub const fn slots(self) -> u32 {
         match self {
             Self::Small => 64,
@@ -47,8 +48,10 @@ impl SizeClass {
     }
 }
 
-/// Fills a table of the given class. Empty without backends; backends beyond the number of slots get none. Duplicates
-/// count once, the order does not matter.
+/// Fills a slot table of the given class.
+///
+/// Duplicates and the order of `backends` are ignored. The table is empty if there are no backends. If there are more
+/// backends than slots, the extra backends get none.
 pub fn slots<B: Clone + Ord + Hash + ToString>(backends: &[B], class: SizeClass) -> Vec<B> {
     let mut backends = backends.to_vec();
     backends.sort();
@@ -75,8 +78,9 @@ pub fn slots<B: Clone + Ord + Hash + ToString>(backends: &[B], class: SizeClass)
     table.into_iter().flatten().filter_map(|index| backends.get(index).cloned()).collect()
 }
 
-/// Fills a table that follows another of the same class: whoever stays keeps its slots, as far as even shares allow.
-/// `None` were slots of those that are gone. A table of another size is filled anew.
+/// Updates a slot table so that remaining backends keep their slots, as far as even shares allow.
+///
+/// `None` in `previous` marks the slot of a removed backend. If the table size has changed, the table is rebuilt.
 pub fn slots_after<B: Clone + Ord + Hash + ToString>(
     previous: &[Option<B>],
     backends: &[B],
@@ -103,7 +107,7 @@ pub fn slots_after<B: Clone + Ord + Hash + ToString>(
     kept.into_iter().filter_map(|backend| backend.or_else(|| owed.next())).cloned().collect()
 }
 
-/// How many slots each may have; the one that is more than others goes to who has most.
+/// Returns the number of slots for each backend. The remainder goes to the backends that currently have the most slots.
 fn quotas<'a, B: Ord>(held: &BTreeMap<&'a B, usize>, size: usize) -> BTreeMap<&'a B, usize> {
     let (least, more) = (size / held.len(), size % held.len());
     let mut by_share: Vec<(&B, usize)> = held.iter().map(|(backend, count)| (*backend, *count)).collect();
@@ -111,7 +115,7 @@ fn quotas<'a, B: Ord>(held: &BTreeMap<&'a B, usize>, size: usize) -> BTreeMap<&'
     by_share.into_iter().enumerate().map(|(rank, (backend, _))| (backend, least + usize::from(rank < more))).collect()
 }
 
-/// A backend's own order of all slots: `offset + n * skip` modulo a power of two, with an odd skip.
+/// A backend's permutation of all slots: `offset + n * skip` modulo a power of two, with an odd `skip`.
 struct Preference {
     next: u64,
     skip: u64,
@@ -192,7 +196,7 @@ mod tests {
                 prop_assert_eq!((next.len(), counts.len()), (class.slots() as usize, list.len()));
                 prop_assert!(counts.values().max().unwrap() - counts.values().min().unwrap() <= 1);
                 if !table.is_empty() {
-                    // Only slots of who is gone move, and those that a newcomer or an even share needs.
+                    // A slot moves only if its backend was removed, or if a new backend or an even share needs it.
                     let before = shares(&table);
                     let moved = table.iter().zip(&next).filter(|(a, b)| a != b).count();
                     let gained: usize = counts.iter().map(|(b, n)| n.saturating_sub(*before.get(b).unwrap_or(&0))).sum();

@@ -1,4 +1,4 @@
-//! What a plan must satisfy before anything is done with it.
+//! Validates a plan before it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -8,7 +8,8 @@ use super::sift::{Fault, Item};
 use super::{AttachmentPlan, Family, MAX_BACKENDS, NetworkPlan, NodePlan, PortPlan};
 use crate::Error;
 
-/// Whose an address is. Every change looks at all of them: words are made only of one that is refused.
+/// The owner of an address. Every change validates all addresses, so the owner is formatted only when there is an
+/// error.
 #[derive(Clone, Copy)]
 enum Owner<'a> {
     Gateway(&'a NetworkPlan),
@@ -31,12 +32,12 @@ fn conflict(what: String, first: Owner<'_>, second: Owner<'_>) -> Error {
 }
 
 impl NodePlan {
-    /// Refuses, by name, what cannot be carried out.
+    /// Checks that the plan can be applied. The error names the first invalid item.
     pub fn validate(&self) -> Result<(), Error> {
         self.check().map_err(|fault| fault.error)
     }
 
-    /// The same, with what is at fault: of two that cannot be beside each other the later one.
+    /// Validates the plan and identifies the invalid item. If two items conflict, the later one is rejected.
     pub(super) fn check(&self) -> Result<(), Box<Fault>> {
         self.check_networks()?;
         self.check_addresses()?;
@@ -66,7 +67,7 @@ impl NodePlan {
         Ok(())
     }
 
-    /// Every address has one owner: a gateway, an attachment or a virtual address.
+    /// Checks that every address has exactly one owner: a gateway, an attachment or a VIP.
     fn check_addresses(&self) -> Result<(), Box<Fault>> {
         let mut owners = BTreeMap::new();
         let mut claim = |address: IpAddr, owner| match owners.insert(address, owner) {
@@ -152,7 +153,7 @@ impl NodePlan {
         self.check_targets()
     }
 
-    /// A published port leads into the networks of the plan or to another node, never elsewhere.
+    /// Checks that every backend of a published port is in one of the plan's networks or on another node.
     fn check_targets(&self) -> Result<(), Box<Fault>> {
         let sides = self.networks.iter().flat_map(|network| &network.subnets);
         let inside = |address: IpAddr| sides.clone().any(|side| side.subnet.contains(address));
@@ -170,7 +171,7 @@ impl NodePlan {
 }
 
 impl NetworkPlan {
-    /// Refuses a second subnet of a family and a gateway outside its subnet.
+    /// Rejects two subnets of the same family, and a gateway outside its subnet.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         for (index, side) in self.subnets.iter().enumerate() {
             let is_same = |other: &&super::SubnetPlan| other.subnet.is_ipv4() == side.subnet.is_ipv4();
@@ -185,7 +186,7 @@ impl NetworkPlan {
 }
 
 impl AttachmentPlan {
-    /// Refuses impossible interface names and two addresses of a family.
+    /// Rejects two addresses of the same family, and invalid interface names, sysctls and link-local addresses.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         for family in Family::ALL {
             let mut of_family = self.addresses.iter().filter(|address| Family::of(**address) == family);
@@ -214,7 +215,9 @@ fn bounded(what: impl Display, count: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Inside the network's subnet of its family, and neither the first nor the last of it where those are nobody's.
+/// Checks that `address` is in the network's subnet of its family.
+///
+/// The subnet's first and last addresses are reserved, unless it has at most two addresses.
 pub(super) fn usable(address: IpAddr, network: &NetworkPlan, what: impl Display) -> Result<(), Error> {
     let family = Family::of(address);
     let Some(subnet) = network.side(family).map(|side| side.subnet) else {

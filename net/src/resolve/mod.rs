@@ -1,7 +1,7 @@
-//! What a name means to the container that asks. Pure.
+//! Resolves DNS names for containers. Pure.
 //!
-//! A [`Zone`] holds the names of one network; an [`Asker`] is a container and the networks it is on. [`lookup`] decides
-//! what a question is answered with, or that it is somebody else's to answer.
+//! A [`Zone`] holds the records of one network. An [`Asker`] describes a container and its networks. [`lookup`] answers
+//! a query or decides to forward it upstream.
 
 #[cfg(test)]
 mod tests;
@@ -13,24 +13,27 @@ use std::path::PathBuf;
 use model::{ContainerId, IpSubnet, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
 
-/// Where containers find their name server; the same as Docker's, which configurations of nginx and others name.
+/// The address of the DNS server inside containers. It is the same as Docker's, because configurations for nginx and
+/// other programs hard-code it.
 pub const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 
-/// Seconds for which an answer may be kept. Containers come and go within seconds, and asking again costs
-/// microseconds; one second still spares a busy loop its questions.
+/// The TTL of DNS responses in seconds.
+///
+/// Containers start and stop within seconds, and a query takes only microseconds. One second still lets a busy loop use
+/// its cache.
 pub const TTL: u32 = 1;
 
-/// All names of a node, and who may ask for which.
+/// All DNS records of a node, and the containers that may query them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By network.
+    /// The records of each network.
     pub zones: BTreeMap<NetworkId, Zone>,
-    /// By container.
+    /// The DNS configuration of each container.
     pub askers: BTreeMap<ContainerId, Asker>,
 }
 
 impl Tables {
-    /// What these tables have more than others, or otherwise; `None` if they lack something that those have.
+    /// Returns the entries that were added or changed since `before`, or `None` if any entry was removed.
     #[must_use]
     pub fn beyond(&self, before: &Self) -> Option<Self> {
         let of = |(id, zone): (&NetworkId, &Zone)| {
@@ -41,7 +44,8 @@ impl Tables {
         Some(Self { zones, askers: beyond(&self.askers, &before.askers)? }).filter(|_| has_all)
     }
 
-    /// These names, each also with the addresses that it has in other tables: so they [extend](Self::extend) those, and take nothing away.
+    /// Adds to each name the addresses that it has in `others`. Passing the result to [`Self::extend`] on `others` then
+    /// removes no address.
     #[must_use]
     pub fn beside(mut self, others: &Self) -> Self {
         for (id, zone) in &mut self.zones {
@@ -52,7 +56,7 @@ impl Tables {
         self
     }
 
-    /// Takes in what others have [more](Self::beyond).
+    /// Merges the added and changed entries in `more` into these tables.
     pub fn extend(&mut self, more: Self) {
         for (id, zone) in more.zones {
             match self.zones.get_mut(&id) {
@@ -64,7 +68,7 @@ impl Tables {
     }
 }
 
-/// What a map has more than another, or otherwise; `None` if it lacks something that that one has.
+/// Returns the entries of `map` that were added or changed since `before`, or `None` if any key was removed.
 fn beyond<K: Ord + Clone, V: PartialEq + Clone>(
     map: &BTreeMap<K, V>,
     before: &BTreeMap<K, V>,
@@ -75,93 +79,92 @@ fn beyond<K: Ord + Clone, V: PartialEq + Clone>(
     known.next().is_none().then_some(more)
 }
 
-/// The names of one network.
+/// The DNS records of one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// The network's name; `NAME.NETWORK` means the same as `NAME`.
+    /// The network's name. `NAME.NETWORK` resolves like `NAME`.
     pub network: String,
-    /// Addresses whose reverse names are this zone's to know.
+    /// The subnet for which this zone answers reverse lookups.
     pub subnet: IpSubnet,
-    /// The IPv6 one, where the other is not.
+    /// The IPv6 subnet of a dual-stack network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet6: Option<IpSubnet>,
-    /// Names in lower case. What a name means is the caller's choice: a virtual address, or all tasks'.
+    /// A records by lowercase name. The caller decides whether a name resolves to a VIP or to all task addresses.
     names: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// The name of an address.
+    /// PTR records for IPv4 addresses.
     reverse: BTreeMap<Ipv4Addr, String>,
-    /// The same for IPv6. A netd that knows of none reads the rest.
+    /// AAAA records. A netd without IPv6 support ignores them and reads the other fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     names6: BTreeMap<String, BTreeSet<Ipv6Addr>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     reverse6: BTreeMap<Ipv6Addr, String>,
-    /// Ports that have names, by the name that is asked for: `_http._tcp.web`.
+    /// Named ports by SRV query name, such as `_http._tcp.web`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     ports: BTreeMap<String, u16>,
 }
 
-/// A container that may ask.
+/// The DNS configuration of a container that may send queries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asker {
-    /// Where its network namespace is bound.
+    /// The path at which the container's network namespace is bind-mounted.
     pub netns: PathBuf,
-    /// The networks whose names it knows, the most important first.
+    /// The networks whose names the container can resolve, in order of priority.
     pub networks: Vec<NetworkId>,
-    /// Whether other names are forwarded; on internal networks alone only to servers that are on them.
+    /// Whether unknown names are forwarded upstream. A container that is only on internal networks may use only servers
+    /// on those networks.
     pub forward: bool,
-    /// Where to; empty: to the host's own servers.
+    /// The upstream servers. If empty, the host's servers are used.
     pub servers: Vec<SocketAddr>,
-    /// Names of its own for others, in lower case, each with what it means.
+    /// The container's links: lowercase aliases, each mapped to the name that it resolves as.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<String, String>,
 }
 
-/// What a question asks for.
+/// The record type of a DNS query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// IPv4 addresses.
     A,
     /// IPv6 addresses.
     Aaaa,
-    /// The name of an address.
+    /// The name of an address (reverse lookup).
     Ptr,
-    /// Where a port of a name is served (RFC 2782).
+    /// The hosts and port of a service (RFC 2782).
     Srv,
-    /// Whatever there is.
+    /// All records of the name.
     Any,
-    /// Another type of record.
+    /// Any other record type.
     Other,
 }
 
-/// Who serves a port.
+/// The target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Its name.
+    /// The target's host name.
     pub name: String,
-    /// The port.
     pub port: u16,
-    /// Its addresses.
     pub addresses: Vec<IpAddr>,
 }
 
-/// What to say to a question.
+/// The result of a DNS lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// These addresses, in this order; with none the name exists but has no such record.
+    /// Addresses in response order. An empty list means that the name exists but has no record of the requested type.
     Addresses(Vec<IpAddr>),
-    /// This name.
+    /// The name found by a reverse lookup.
     Name(String),
-    /// These serve it.
+    /// The targets found by an SRV lookup.
     Places(Vec<Place>),
-    /// Ask somebody else.
+    /// The query must be forwarded to an upstream server.
     Forward,
-    /// There is no such name.
+    /// The name does not exist.
     NxDomain,
-    /// The asker is unknown.
+    /// The querying container is unknown.
     Refused,
 }
 
 impl Zone {
-    /// A zone without names.
+    /// Creates an empty zone.
     pub fn new(network: impl Into<String>, subnet: IpSubnet, subnet6: Option<IpSubnet>) -> Self {
         Self {
             network: network.into(),
@@ -175,8 +178,8 @@ impl Zone {
         }
     }
 
-    /// Adds an address to a name: a service, an alias, a container, its short id. Names that several containers bear
-    /// mean all of them.
+    /// Adds an address to a name, such as a service name, alias, container name or short ID. A name shared by several
+    /// containers resolves to all of them.
     pub fn add(&mut self, name: &str, address: IpAddr) {
         match address {
             IpAddr::V4(address) => self.names.entry(canonical(name)).or_default().insert(address),
@@ -184,13 +187,12 @@ impl Zone {
         };
     }
 
-    /// Adds a task of a service under `tasks.SERVICE`, which names each task even where the service has a virtual
-    /// address.
+    /// Adds a task's address to `tasks.SERVICE`, which resolves to the individual tasks even if the service has a VIP.
     pub fn add_task(&mut self, service: &str, address: IpAddr) {
         self.add(&format!("tasks.{service}"), address);
     }
 
-    /// Says which name an address has, for reverse questions.
+    /// Sets the name that a reverse lookup of `address` returns.
     pub fn set_reverse(&mut self, address: IpAddr, name: &str) {
         match address {
             IpAddr::V4(address) => self.reverse.insert(address, canonical(name)),
@@ -198,7 +200,7 @@ impl Zone {
         };
     }
 
-    /// Gives a port of a name a name of its own.
+    /// Adds a named port of `name`, for SRV lookups of `_PORT._PROTOCOL.NAME`.
     pub fn add_port(&mut self, name: &str, port: &str, protocol: Protocol, number: u16) {
         self.ports.insert(canonical(&format!("_{port}._{protocol}.{name}")), number);
     }
@@ -225,8 +227,10 @@ impl Zone {
         self.ports.extend(ports);
     }
 
-    /// Who serves what a name such as `_http._tcp.web` or `_80._tcp.tasks.web` asks for: whatever `web` or `tasks.web` means. `None` if
-    /// that means nothing here.
+    /// Returns the SRV targets for a name such as `_http._tcp.web` or `_80._tcp.tasks.web`.
+    ///
+    /// The targets are the hosts that `web` or `tasks.web` resolves to. Returns `None` if that name is not in this
+    /// zone.
     fn places(&self, asked: &str) -> Option<Vec<Place>> {
         let mut labels = asked.splitn(3, '.');
         let (port, protocol, name) =
@@ -248,12 +252,12 @@ impl Zone {
         Some(places)
     }
 
-    /// A name without this network's.
+    /// Strips the `.NETWORK` suffix from `name`, or returns `None` if the suffix is absent.
     fn unqualified<'a>(&self, name: &'a str) -> Option<&'a str> {
         name.strip_suffix(&canonical(&self.network))?.strip_suffix('.')
     }
 
-    /// Whether an address is of its subnets.
+    /// Returns whether `address` is in one of the zone's subnets.
     pub fn holds(&self, address: IpAddr) -> bool {
         self.subnet.contains(address) || self.subnet6.is_some_and(|subnet| subnet.contains(address))
     }
@@ -265,7 +269,7 @@ impl Zone {
         }
     }
 
-    /// All addresses of a name.
+    /// Returns all addresses of `name`, which may be qualified with the network's name.
     fn find(&self, name: &str) -> Option<Vec<IpAddr>> {
         let of = |name: &str| {
             let (four, six) = (self.names.get(name), self.names6.get(name));
@@ -277,17 +281,17 @@ impl Zone {
     }
 }
 
-/// Lower case, without the root's dot (RFC 4343).
+/// Lowercases a name and strips its trailing dot (RFC 4343).
 fn canonical(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// Answers a question. `rotation` says with which of several addresses to begin, so that clients that take the first
-/// spread.
+/// Answers a container's DNS query. `rotation` selects which address comes first, which spreads out clients that always
+/// use the first one.
 ///
-/// A name known on several of the asker's networks means its addresses on the first of them where it has any of the kind. A single label that is not
-/// known is forwarded as Docker does, since the host's servers may know it; `tasks.SERVICE[.NETWORK]` never leaves, as
-/// `tasks.example.com` does.
+/// If a name exists on several of the container's networks, the first network with a record of the requested type wins.
+/// As in Docker, an unknown single-label name is forwarded, because the host's servers may resolve it.
+/// `tasks.SERVICE[.NETWORK]` is never forwarded, but a name such as `tasks.example.com` is.
 pub fn lookup(tables: &Tables, asker: ContainerId, name: &str, kind: Kind, rotation: usize) -> Outcome {
     let Some(asker) = tables.askers.get(&asker) else { return Outcome::Refused };
     let name = canonical(name);
@@ -303,7 +307,7 @@ pub fn lookup(tables: &Tables, asker: ContainerId, name: &str, kind: Kind, rotat
             };
         }
     } else if name.starts_with('_') {
-        // A name that is known and has no such port has none anywhere else.
+        // If the name exists but has no such port, return NXDOMAIN instead of forwarding.
         match (zones().find_map(|zone| zone.places(&name)), kind) {
             (Some(places), _) if places.is_empty() => return Outcome::NxDomain,
             (Some(places), Kind::Srv | Kind::Any) => return Outcome::Places(rotated(places, rotation)),
@@ -336,8 +340,8 @@ fn rotated<T>(mut list: Vec<T>, rotation: usize) -> Vec<T> {
     list
 }
 
-/// The address of a name such as `5.0.1.10.in-addr.arpa` (RFC 1035, section 3.5), or of one below `ip6.arpa` with a label a
-/// hexadecimal digit (RFC 3596, section 2.5).
+/// Parses a reverse lookup name such as `5.0.1.10.in-addr.arpa` (RFC 1035, section 3.5), or a name under `ip6.arpa`
+/// with one hexadecimal digit per label (RFC 3596, section 2.5).
 fn reverse_address(name: &str) -> Option<IpAddr> {
     if let Some(digits) = name.strip_suffix(".ip6.arpa") {
         let mut labels = digits.rsplit('.');

@@ -14,7 +14,8 @@ fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-/// Container 1 is on front and back, 2 on front, 3 on the internal back alone.
+/// Returns tables in which container 1 is on `front` and `back`, container 2 only on `front`, and container 3 only on
+/// the internal `back`.
 fn tables() -> Tables {
     let mut front = Zone::new("app_front", "10.1.0.0/24".parse().unwrap(), None);
     front.add("web", ip("10.1.0.2"));
@@ -56,7 +57,7 @@ fn what_has_come_to_tables_makes_the_new_ones_of_the_old() {
     after.askers.insert(id(4), asker);
     let front = after.zones.get_mut(&network(1)).unwrap();
     front.add("late", ip("10.1.0.8"));
-    // A name that means more than before.
+    // An existing name gains an address.
     front.add("web", ip("10.1.0.3"));
     after.zones.insert(network(3), Zone::new("app_late", "10.3.0.0/24".parse().unwrap(), None));
     let more = after.beyond(&before).unwrap();
@@ -64,7 +65,7 @@ fn what_has_come_to_tables_makes_the_new_ones_of_the_old() {
     let mut made = before.clone();
     made.extend(more);
     assert_eq!(made, after);
-    // What is gone is told only by all that is left.
+    // A removal cannot be expressed incrementally and needs the full tables.
     assert_eq!(before.beyond(&after), None);
     for change in [
         (|tables| drop(tables.askers.remove(&id(4)))) as fn(&mut Tables),

@@ -1,23 +1,23 @@
 //! Rules that subject published ports to the host firewall's input chains (ADR 30). Pure.
 //!
-//! Input chains never see traffic that is forwarded to a container. So the first packet of each connection from outside keeps its
-//! destination and passes the input hook like a packet for a local program. After the host's last rule, a copy is re-injected through
-//! a veth pair and translated, and the original is dropped.
+//! Input chains never see traffic that is forwarded to a container. So the first packet of each connection from outside
+//! keeps its destination and passes the input hook like a packet for a local program. After the host's last rule, a
+//! copy is re-injected through a veth pair and translated, and the original is dropped.
 //!
-//! A packet is re-injected at most once. The argument uses only interfaces, which a firewall cannot change, and no marks, conntrack
-//! state or chain order:
+//! A packet is re-injected at most once. The argument uses only interfaces, which a firewall cannot change, and no
+//! marks, conntrack state or chain order:
 //! 1. [`confine_copies`] lets a copy leave only through the veth pair or `lo`, so it can only arrive on one of these.
-//! 2. [`let_in`] never copies a packet that arrived on one of these.
+//! 2. [`reinject_chain`] never copies a packet that arrived on one of these.
 
 use super::build::{chain, rule};
 use super::ports::Ports;
 use super::{Action, Chain, Hook, Match, Rule, Set};
 use crate::plan::{Family, NodePlan};
 
-/// Ports that lead to containers of this family.
+/// The published ports that have backends of the table's family.
 const ASKED: Ports = Ports(["host_filtered_at", "host_filtered"]);
 
-/// The sets, if the host is asked at all.
+/// Returns the sets of host-filtered ports, or `None` if the host firewall is not used.
 pub(super) fn ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
     let led = plan.ports.iter().filter(|port| port.is_on(family) && !port.backends_of(family).is_empty());
     plan.asks_host().then(|| ASKED.sets(led))
@@ -51,10 +51,11 @@ pub(super) fn let_in(family: Family, plan: &NodePlan) -> Option<Chain> {
     plan.asks_host().then(|| chain("host_accepted", Hook::LastInput, from_outside(plan).flat_map(led).collect()))
 }
 
-/// Returns the chain that drops copies which policy routing sends to another interface, from where they could come back.
+/// Returns the chain that drops copies which policy routing sends to another interface, from where they could come
+/// back.
 ///
-/// At the postrouting hook, the input interface of a copy is the device that `dup` named (Linux 5.5 and later). No route lookup follows
-/// that hook.
+/// At the postrouting hook, the input interface of a copy is the device that `dup` named (Linux 5.5 and later). No
+/// route lookup follows that hook.
 pub(super) fn confine_copies(plan: &NodePlan) -> Option<Chain> {
     let diverted = vec![
         Match::FromDevice(plan.node_key.asks()),
@@ -67,8 +68,8 @@ pub(super) fn confine_copies(plan: &NodePlan) -> Option<Chain> {
 
 /// Returns the rules that let DNAT apply to copies which arrive on `lo`.
 ///
-/// A copy passes the output hook. If a rule of the host changes its mark there, the kernel routes it again by its destination, which is
-/// local. Unlike a veth pair, `lo` keeps the copy exempt from connection tracking.
+/// A copy passes the output hook. If a rule of the host changes its mark there, the kernel routes it again by its
+/// destination, which is local. Unlike a veth pair, `lo` keeps the copy exempt from connection tracking.
 pub(super) fn track_rerouted(plan: &NodePlan) -> impl Iterator<Item = Rule> {
     ASKED.either().into_iter().filter(|_| plan.asks_host()).map(|port| {
         let matches = vec![Match::Untracked, Match::FromDevice("lo".into()), port, Match::RemoteSource];

@@ -1,4 +1,4 @@
-//! What of a table leads new connections to backends: at virtual addresses, and at published ports. Pure.
+//! The maps and DNAT rules that balance new connections to VIPs and published ports across backends. Pure.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +10,9 @@ use super::ports::{Ports, port_key, port_key_shape};
 use super::{Action, Datum, Field, Match, Rule, Ruleset, Set, Type};
 use crate::plan::{Family, NodePlan, PortPlan, SizeClass, slots, slots_after};
 
-/// The maps of each size class in use, and the rules that look into them: one address of the host before all of them.
+/// Appends the load balancer maps of each size class in use to `sets`, and returns the DNAT rules that use them.
+///
+/// Ports bound to one host address take precedence over ports on all addresses.
 pub(super) fn balancer_sets(
     family: Family,
     previous: Option<&Ruleset>,
@@ -48,11 +50,11 @@ pub(super) fn balancer_sets(
     rules
 }
 
-/// How the slot of a new connection is found, out of how many.
+/// How a new connection's slot is chosen, and the size of the slot table.
 #[derive(Clone, Copy)]
 struct Draw {
     class: SizeClass,
-    /// By the client's address; else at random.
+    /// Whether the slot is hashed from the client's address instead of chosen at random.
     affinity: bool,
 }
 
@@ -75,14 +77,16 @@ impl Draw {
         if self.affinity { Field::SlotOfSource(count) } else { Field::Slot(count) }
     }
 
-    /// Whose each slot is. Clients that come by several nodes find the same backend if these know the same ones, whatever was before;
-    /// else whoever had a slot in the table before keeps it.
+    /// Assigns a backend to each slot.
+    ///
+    /// With affinity, the result depends only on `backends`, so a client reaches the same backend through every node
+    /// that has the same backends. Without affinity, backends keep the slots that they had in `previous`.
     fn slots<B: Clone + Ord + std::hash::Hash + ToString>(self, previous: &[Option<B>], backends: &[B]) -> Vec<B> {
         if self.affinity { slots(backends, self.class) } else { slots_after(previous, backends, self.class) }
     }
 }
 
-/// The entries of one balancer.
+/// Returns the map entries of one load balancer.
 fn balance<B: Clone + Ord + std::hash::Hash + ToString>(
     before: Option<&Set>,
     key: Vec<Datum>,
@@ -91,7 +95,7 @@ fn balance<B: Clone + Ord + std::hash::Hash + ToString>(
     value: impl Fn(&B) -> Vec<Datum>,
 ) -> Vec<(Vec<Datum>, Vec<Datum>)> {
     let known: BTreeMap<Vec<Datum>, &B> = backends.iter().map(|backend| (value(backend), backend)).collect();
-    // They are in order: those of one key are found without a look at all others.
+    // The elements are sorted, so a binary search finds those of one key.
     let elements = before.map(|set| set.elements.as_slice()).unwrap_or_default();
     let first = elements.partition_point(|element| element.key < key);
     let elements = elements.iter().skip(first).take_while(|element| element.key.starts_with(&key));
@@ -118,16 +122,18 @@ fn port_map(family: Family, before: Option<&Set>, plan: &NodePlan, bound: bool, 
     let action = Action::Dnat { fields, map: name.into(), port: true };
     let mut matches = vec![Match::Local(true)];
     if family == Family::V6 {
-        // The kernel never lets an answer back to ::1 from elsewhere: there netd's socket serves.
+        // The kernel never delivers a reply from another address to ::1, so netd's proxy socket serves that address.
         matches.push(Match::NotLoopback(Field::Destination));
     }
     (ports, rule("published ports", matches, action))
 }
 
-/// Ports that nothing answers at.
+/// The published ports that have no backend.
 pub(super) const IDLE: Ports = Ports(["idle_ports_at", "idle_ports"]);
 
-/// In IPv6 that is so too where only IPv4 has backends, unless netd's socket leads to them.
+/// Returns the sets of published ports without a backend of `family`.
+///
+/// In the IPv6 table, a TCP or UDP port with only IPv4 backends is not idle, because netd proxies it to them.
 pub(super) fn idle_ports(family: Family, plan: &NodePlan) -> [Set; 2] {
     let is_idle = |port: &&PortPlan| {
         let elsewhere = family == Family::V6 && port.protocol != Protocol::Sctp && !port.backends.is_empty();

@@ -1,20 +1,23 @@
-//! From a plan to its table.
+//! Builds the nftables table of a plan.
 //!
-//! The way of a packet:
-//! 1. `antispoof` (raw prerouting), `from_devices`: what comes from a container must bear an address of that very veth, and must not be
-//!    addressed to 127.0.0.0/8, which `route_localnet` on the veth would otherwise let in (CVE-2020-8558). In IPv6,
-//!    neighbours find each other by ICMPv6 with link-local sources, or with none yet. Nobody outside has an address of a
-//!    network's, whatever its packets say. Packets from or to 127.0.0.0/8 are accepted only on `lo` (moby/moby#45610).
-//! 2. `nat_prerouting`, `nat_output`: virtual addresses and published ports lead to a backend, slot by random draw or by who asks.
-//! 3. `forward`: established goes on; from containers by network (`from_...`: members of the same network, then the
-//!    outside unless internal); into containers only what a published port brought.
-//! 4. `input`, `output`: published ports and virtual addresses without backend are refused at once, and so are the node's own ports
-//!    to containers that have not been given them (`confine`).
-//! 5. `nat_postrouting`: a container that meets itself, and the host's 127.0.0.1, appear as the gateway;
-//!    what leaves for the outside appears as the node.
+//! A packet passes these chains:
+//! 1. `antispoof` (raw prerouting) and `from_devices`: a packet from a container must have a source address that
+//!    belongs to its veth. It must not be addressed to 127.0.0.0/8, which `route_localnet` on the veth would otherwise
+//!    allow (CVE-2020-8558). ICMPv6 with a link-local or unspecified source is allowed for neighbour discovery.
+//!    External packets with a source address in a container network are dropped. Packets from or to 127.0.0.0/8 are
+//!    accepted only on `lo` (moby/moby#45610).
+//! 2. `nat_prerouting` and `nat_output`: VIPs and published ports are translated to a backend. The slot is random or
+//!    hashed from the client's address.
+//! 3. `forward`: established connections are accepted. Packets from containers go to their network's `from_...` chain,
+//!    which allows members of the same network and, unless the network is internal, external destinations. Other
+//!    packets reach containers only through published ports.
+//! 4. `input` and `output`: published ports and VIPs without a backend are rejected immediately. So are connections
+//!    from containers to the host's own ports, unless access was granted (`host_isolation`).
+//! 5. `nat_postrouting`: hairpin traffic and traffic from the host's 127.0.0.1 get the gateway as their source.
+//!    Outbound traffic is masqueraded.
 //!
-//! What clients of published ports do that cross to other nodes is in `ingress`, who of them is let in at all in `firewall`, who serves
-//! them in `balance`.
+//! See `ingress` for forwarding published ports to other nodes, `firewall` for restricting their clients, and
+//! `load_balancer` for backend selection.
 
 use std::net::IpAddr;
 
@@ -31,25 +34,25 @@ use super::way::{Way, others_set};
 use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, Sight, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
-/// Refuses what gets here: TCP with a reset, the rest with ICMP.
+/// The chain that rejects every packet: TCP with a reset, and other protocols with ICMP.
 pub(super) const REFUSE: &str = "reject_all";
 
-/// Subnets whose addresses come from no outside: what leaves them for there appears as its node.
+/// The set of subnets that are never a valid external source, because their outbound traffic is masqueraded.
 const INNER: &str = "inner";
 
-/// What comes by Orca's own devices.
+/// The chain for packets that arrive on Orca's own interfaces.
 const OWN_DEVICES: &str = "from_devices";
 
 /// The interface on which WSL 2, in mirrored networking mode, delivers the loopback traffic of Windows.
 const WSL_LOOPBACK: &str = "loopback0";
 
 impl Ruleset {
-    /// The table of a plan for one family; the plan is valid.
+    /// Builds the table of a valid plan for one address family.
     pub fn of(family: Family, plan: &NodePlan) -> Self {
         Self::after(family, None, plan)
     }
 
-    /// The table of a plan, whose balancers move as few slots as can be from those of the table before.
+    /// Builds the table of a plan, moving as few load balancer slots as possible from the `previous` table.
     pub fn after(family: Family, previous: Option<&Self>, plan: &NodePlan) -> Self {
         let members: Vec<Member> = plan.attachments.iter().filter_map(|a| Member::of(family, plan, a)).collect();
         let networks: Vec<Served> = plan.networks.iter().filter_map(|n| Served::of(family, plan, n)).collect();
@@ -101,7 +104,7 @@ impl Ruleset {
     }
 }
 
-/// The ways to other nodes, where there are any.
+/// The rule builders for traffic to and from other nodes, if the plan has any.
 #[derive(Clone, Copy)]
 struct Across<'a> {
     way: Option<&'a Way>,
@@ -109,13 +112,13 @@ struct Across<'a> {
 }
 
 impl Across<'_> {
-    /// Conditions for a destination that is at no other node.
+    /// Returns the matches for a destination that is not on another node.
     fn nowhere(self) -> impl Iterator<Item = Match> {
         self.way.map(Way::not_at_others).into_iter().chain(self.ingress.map(Ingress::not_away))
     }
 }
 
-/// A container's address of the table's family on a network that has that family.
+/// A container's address on one network, in the table's address family.
 struct Member<'a> {
     device: String,
     address: IpAddr,
@@ -131,11 +134,11 @@ impl<'a> Member<'a> {
     }
 }
 
-/// A network with its subnet of the table's family.
+/// A network with its subnet in the table's address family.
 pub(super) struct Served<'a> {
     pub(super) network: &'a NetworkPlan,
     pub(super) subnet: IpSubnet,
-    /// Its bridge device, if it has one.
+    /// The name of the network's bridge, if it has one.
     pub(super) bridge: Option<String>,
 }
 
@@ -181,7 +184,7 @@ pub(super) fn map(
     elements: impl Iterator<Item = (Vec<Datum>, Vec<Datum>)>,
 ) -> Set {
     let mut elements: Vec<Element> = elements.map(|(key, value)| Element { key, value }).collect();
-    // Those of a balancer come in order: what is left to do is little, however many there are.
+    // Load balancer entries are already sorted, so sorting is cheap even for large maps.
     elements.sort();
     elements.dedup();
     let capacity = capacity(elements.len());
@@ -213,7 +216,7 @@ pub(super) fn not_in_set(fields: &[Field], set: &str) -> Match {
     Match::InSet { fields: fields.into(), set: set.into(), negate: true }
 }
 
-/// The connection was begun with an address of a network's.
+/// Matches connections whose original destination is in a container network.
 fn to_a_subnet() -> Match {
     Match::OriginalDestination { set: "subnets".into(), negate: false }
 }
@@ -226,8 +229,10 @@ fn reject_all() -> Chain {
     Chain { name: REFUSE.into(), hook: None, rules }
 }
 
-/// Where a network's containers may go. Its own addresses that nobody has are refused at once: a virtual address
-/// without backend, a container that is gone.
+/// Builds the chain that decides which destinations a network's containers may reach.
+///
+/// Unassigned addresses in the network's subnet are rejected immediately, for example a VIP without backends or a
+/// removed container.
 fn from_network(served: &Served<'_>, across: Across<'_>) -> Chain {
     let way = across.way;
     let network = served.network;
@@ -237,7 +242,7 @@ fn from_network(served: &Served<'_>, across: Across<'_>) -> Chain {
         members.push(Match::Translated);
         others.push(Match::Translated);
     }
-    // Where the host filters what its bridges pass (br_netfilter), broadcast and multicast on the link come here too.
+    // With `br_netfilter`, broadcast and multicast traffic on the bridge also passes this chain.
     let on_bridge =
         |bridge: &String| rule("stays on the bridge", vec![Match::ToDevices(bridge.clone())], Action::Accept);
     let mut rules: Vec<Rule> = served.bridge.iter().map(on_bridge).collect();
@@ -262,7 +267,8 @@ fn from_network(served: &Served<'_>, across: Across<'_>) -> Chain {
     Chain { name: from_chain(network), hook: None, rules }
 }
 
-/// Every packet comes here. What Orca's devices bring has a chain of its own, in which containers' come first.
+/// Builds the anti-spoofing chains, which every incoming packet passes. Packets from Orca's interfaces go to a separate
+/// chain that checks container traffic first.
 fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] {
     let loopback = vec![Match::InLoopback(Field::Destination)];
     let owned = vec![in_set(&[Field::IifName, Field::Source], "owners")];
@@ -271,7 +277,7 @@ fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] 
     rules.extend(across.way.into_iter().flat_map(Way::sources));
     rules.extend(across.ingress.into_iter().flat_map(Ingress::sources));
     if family == Family::V6 {
-        // Such packets are for this host alone: the kernel forwards none.
+        // These packets can only reach this host, because the kernel does not forward them.
         let neighbour = |source| rule("neighbour discovery", vec![Match::IsIcmpv6, source], Action::Accept);
         rules.push(neighbour(Match::FromLinkLocal));
         rules.push(neighbour(Match::Address(Field::Source, Family::V6.unspecified())));
@@ -282,7 +288,8 @@ fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] 
     all.extend(asking::track_rerouted(plan));
     all.push(rule("the host", vec![Match::FromDevice("lo".into())], Action::Accept));
     if family == Family::V4 {
-        // The kernel checks for 127.0.0.0/8 only after DNAT, and not at all with `route_localnet`. It checks for ::1 before any hook.
+        // The kernel checks for 127.0.0.0/8 only after DNAT, and not at all with `route_localnet`. It checks for ::1
+        // before any hook.
         all.extend([Field::Destination, Field::Source].map(|field| {
             let matches = vec![Match::InLoopback(field), Match::NotFromDevice(WSL_LOOPBACK.into())];
             rule("loopback address from outside", matches, Action::Drop)
@@ -296,7 +303,8 @@ fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] 
 fn forward(prefix: &str, networks: &[Served<'_>], across: Across<'_>) -> Chain {
     let ours = Match::FromDevices(prefix.into());
     let to_us = in_set(&[Field::Destination], "subnets");
-    // An address that nobody has any more leads to the loopback device, but on a bridge. So most packets are looked up nowhere.
+    // Except on a bridge, an unassigned address is routed to `lo`. Checking the interface first saves the set lookups
+    // for most packets.
     let is_routed = networks.iter().all(|served| served.bridge.is_none());
     let gone = |is_routed: bool, connection: Match| {
         let mut gone: Vec<Match> = is_routed.then(|| Match::ToDevice("lo".into())).into_iter().collect();
@@ -306,7 +314,7 @@ fn forward(prefix: &str, networks: &[Served<'_>], across: Across<'_>) -> Chain {
     let mut rules: Vec<Rule> = across.way.and_then(Way::between_nodes).into_iter().collect();
     rules.extend([
         rule("the container is gone", gone(is_routed, Match::Translated), Action::Goto(REFUSE.into())),
-        // Else its packets would come back from that device until their time to live is over.
+        // Otherwise the connection's packets would loop through `lo` until their TTL expires.
         rule("a connection has outlived its container", gone(true, Match::Established), Action::Goto(REFUSE.into())),
         rule("known connections", vec![Match::Established], Action::Accept),
     ]);
@@ -327,7 +335,7 @@ fn forward(prefix: &str, networks: &[Served<'_>], across: Across<'_>) -> Chain {
 }
 
 fn input(prefix: &str, across: Across<'_>) -> Chain {
-    // To ask whose an address is costs more than to look for the port.
+    // Match the port first, because the local address lookup is more expensive.
     let idle = |condition| {
         rule("published, but nobody serves", vec![condition, Match::Local(true)], Action::Goto(REFUSE.into()))
     };
@@ -350,7 +358,7 @@ fn output(across: Across<'_>) -> Chain {
     chain("output", Hook::FilterOutput, lost.into_iter().chain([nobodys]).collect())
 }
 
-/// Ports whose backends see the node instead of the client.
+/// The published ports whose backends see the node's address instead of the client's.
 const HIDDEN: Ports = Ports(["snat_ports_at", "snat_ports"]);
 
 fn hidden_ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
@@ -377,12 +385,13 @@ fn nat_postrouting(
     let hidden = hidden_ports(family, plan).map(|_| hidden).into_iter().flatten();
     rules.extend(ingress.into_iter().flat_map(|ingress| ingress.sources_nat(family, hidden.clone())));
     rules.extend(hidden.map(|matches| rule("published with snat", matches, as_gateway())));
-    // On a bridge device an answer would go straight to who asked, from another address than was asked.
+    // Without SNAT, a reply on a bridge would go directly to the client, with a source address that the client did not
+    // connect to.
     for (served, bridge) in networks.iter().filter_map(|served| Some((served, served.bridge.as_ref()?))) {
         let within = |field| in_set(&[field], &members_set(served.network));
         let asked_by_port = vec![within(Field::Source), within(Field::Destination), Match::Translated];
         rules.push(rule("neighbours on a bridge, by a published port", asked_by_port, as_gateway()));
-        // What stays on the link keeps its source, also where the host filters what its bridges pass.
+        // Traffic that stays on the bridge keeps its source address, even with `br_netfilter`.
         let on_link = vec![Match::ToDevices(bridge.clone()), within(Field::Source)];
         rules.push(rule("stays on the bridge", on_link, Action::Accept));
     }

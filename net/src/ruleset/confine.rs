@@ -1,7 +1,7 @@
-//! What of a table keeps containers from the node itself and from its links. Pure.
+//! Rules that keep containers away from the host's own ports and from cloud metadata endpoints. Pure.
 //!
-//! A container that is taken over is on the inside of the node's own firewall: services that listen for the machine alone, and the
-//! addresses by which a cloud hands out credentials, would be open to it.
+//! A compromised container is already behind the node's firewall. Without these rules it could reach services meant
+//! only for the host, and the addresses at which a cloud provider serves credentials.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,21 +12,23 @@ use super::ports::{Ports, port_key_shape};
 use super::{Action, Datum, Field, Match, Rule, Set, Type};
 use crate::plan::{Family, NodePlan};
 
-/// Ports of this node that lead to containers, or that netd serves for them.
+/// The published ports of this node, whether forwarded by DNAT or proxied by netd.
 pub(super) const PUBLISHED: Ports = Ports(["published_at", "published"]);
-/// Containers that may reach the node's own ports.
+/// The set of containers that may reach the host's own ports.
 const GUESTS: &str = "host_access";
-/// Where a machine finds out about itself.
+/// The set of cloud metadata prefixes.
 const METADATA: &str = "metadata";
-/// Containers, each with such an address that it may reach.
+/// The set of allowed pairs of container address and metadata address.
 const TOLD: &str = "metadata_access";
-/// Ports of such addresses that answer for names, and are open to all.
+/// The set of DNS ports on metadata addresses, which all containers may reach.
 const NAMES: &str = "metadata_names";
-/// Azure's, which is also its name server: containers may have it for their own.
+/// Azure's metadata address. It is also Azure's DNS server, which containers may be configured to use.
 const AZURE: IpAddr = IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16));
 
-/// Where clouds answer a machine alone, among other things with its credentials: all addresses that mean something on a link only
-/// (RFC 3927), and those that Alibaba, Azure, Oracle, AWS, Google and Scaleway have elsewhere.
+/// Returns the prefixes at which cloud providers serve instance metadata, including credentials.
+///
+/// These are all IPv4 link-local addresses (RFC 3927), and the additional addresses of Alibaba, Azure, Oracle, AWS,
+/// Google and Scaleway.
 fn metadata(family: Family) -> impl Iterator<Item = IpSubnet> {
     let prefixes: &[&str] = match family {
         Family::V4 => &["169.254.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32"],
@@ -53,7 +55,8 @@ pub(super) fn sets(family: Family, plan: &NodePlan) -> impl Iterator<Item = Set>
     PUBLISHED.sets(plan.ports.iter().filter(move |port| port.is_on(family))).into_iter().chain(more)
 }
 
-/// Before anything goes to the outside.
+/// Returns the rule that rejects traffic to cloud metadata endpoints. It must precede the rule that accepts outbound
+/// traffic.
 pub(super) fn from_network() -> Rule {
     let matches = vec![
         in_set(&[Field::Destination], METADATA),
@@ -63,7 +66,10 @@ pub(super) fn from_network() -> Rule {
     rule("a cloud's metadata, unless extra_hosts has it", matches, Action::Goto(REFUSE.into()))
 }
 
-/// What comes to the node itself: answers, published ports, and what who may asks for. Neighbours and pings have no ports.
+/// Returns the input rules for traffic from containers to the host.
+///
+/// They accept replies, published ports and containers with host access, and reject all other TCP, UDP and SCTP.
+/// Neighbour discovery and ping are not affected.
 pub(super) fn to_the_host(prefix: &str) -> Vec<Rule> {
     let ours = |condition| vec![Match::FromDevices(prefix.into()), condition];
     let accepted = [

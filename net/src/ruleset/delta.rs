@@ -1,24 +1,27 @@
-//! What changes from one table to the next, where only elements of sets do: with every container all others' would cost as
-//! much again. Pure.
+//! Computes incremental updates between tables that differ only in set elements. Pure.
+//!
+//! Without them, adding one container would rewrite the elements of all the others.
 
 use std::cmp::Ordering;
 
 use super::{Element, Ruleset, Set, Type};
 
-/// Elements that come and go in one set.
+/// The elements to remove from and add to one set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetDelta<'a> {
-    /// Name of the set.
+    /// The name of the set.
     pub set: &'a str,
-    /// Gone, each before what comes with its key.
+    /// The elements to remove. They must be removed before an element with the same key is added.
     pub removed: Vec<&'a Element>,
-    /// New.
+    /// The elements to add.
     pub added: Vec<&'a Element>,
 }
 
 impl Ruleset {
-    /// What turns this table into the next; `None` where it must be replaced whole: its rules change, a set is new or has no
-    /// room, or prefixes change.
+    /// Returns the set updates that turn this table into `next`.
+    ///
+    /// Returns `None` if the table must be replaced: its rules change, a set is new or too small, or a prefix set
+    /// changes.
     pub fn delta<'a>(&'a self, next: &'a Self) -> Option<Vec<SetDelta<'a>>> {
         let is_same = (self.sight, &self.table, &self.chains) == (next.sight, &next.table, &next.chains);
         if !is_same || self.comments != next.comments || self.sets.len() != next.sets.len() {
@@ -34,7 +37,7 @@ impl Ruleset {
         Some(changes)
     }
 
-    /// The sets that can stay where the rules are replaced, each with what changes in it.
+    /// Returns the updates of the sets that can be kept when the rules are replaced.
     pub(crate) fn staying<'a>(&'a self, next: &'a Self) -> Vec<SetDelta<'a>> {
         let stays = |after: &'a Set| {
             let before = self.set(&after.name)?;
@@ -44,7 +47,8 @@ impl Ruleset {
         next.sets.iter().filter_map(stays).collect()
     }
 
-    /// The elements that another table has and this one lacks; `None` where a set cannot take them as it is.
+    /// Returns the elements that `part` has and this table lacks, or `None` if a set cannot take them without being
+    /// recreated.
     pub(crate) fn lacks<'a>(&self, part: &'a Self) -> Option<Vec<SetDelta<'a>>> {
         let mut changes = Vec::new();
         for more in part.sets.iter().filter(|more| !more.elements.is_empty()) {
@@ -61,11 +65,11 @@ impl Ruleset {
         Some(changes)
     }
 
-    /// Takes in what it [lacks](Self::lacks).
+    /// Inserts the added elements of `changes` into this table's sets.
     pub(crate) fn add(&mut self, changes: &[SetDelta<'_>]) {
         for Set { name, elements, .. } in &mut self.sets {
             let mut rest = changes.iter().find(|change| change.set == name).map_or(&[][..], |change| &change.added);
-            // The slots of a port are neighbours: what lies behind them is moved once, and not for each.
+            // A port's slots are adjacent. Insert them as one run, so that the following elements move only once.
             while let Some(&first) = rest.first() {
                 let at = elements.partition_point(|known| known <= first);
                 let (run, later) =
@@ -88,7 +92,7 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
         return None;
     }
     let (mut removed, mut added) = (Vec::new(), Vec::new());
-    // Both are in order.
+    // Both lists are sorted.
     let (mut old, mut new) = (before.elements.iter().peekable(), after.elements.iter().peekable());
     loop {
         let order = match (old.peek(), new.peek()) {
@@ -104,18 +108,18 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
             added.extend(come);
         }
     }
-    // The kernel counts what goes until the transaction has ended.
+    // The kernel counts removed elements against the capacity until the transaction ends.
     let fits = before.elements.len() + added.len() <= before.capacity as usize;
     fits.then_some(SetDelta { set: &before.name, removed, added })
 }
 
-/// Room for as many again, so that one more container seldom means a new table.
+/// Returns a capacity of at least twice the number of elements, so that adding a container rarely requires a new table.
 pub(super) fn capacity(elements: usize) -> u32 {
     const LEAST: u32 = 64;
     u32::try_from(elements.saturating_mul(2)).unwrap_or(u32::MAX / 2).next_power_of_two().max(LEAST)
 }
 
-/// Keeps the room that a set has, as long as it is neither too little nor far too much.
+/// Keeps each set's previous capacity unless it is too small or far too large.
 pub(super) fn keep_capacity(previous: Option<&Ruleset>, sets: &mut [Set]) {
     for set in sets {
         let before = previous.and_then(|previous| previous.set(&set.name)).map(|before| before.capacity);
@@ -134,7 +138,7 @@ mod tests {
     use super::*;
     use crate::plan::{Family, sample};
 
-    /// What the kernel has after a change.
+    /// Simulates applying set updates in the kernel.
     fn carry_out(ruleset: &Ruleset, changes: &[SetDelta<'_>]) -> Ruleset {
         let mut next = ruleset.clone();
         for change in changes {
@@ -159,7 +163,7 @@ mod tests {
         assert_eq!(carry_out(&before, &changes), after);
         let count: usize = changes.iter().map(|change| change.added.len() + change.removed.len()).sum();
         assert_eq!((changes.len(), count), (6, 6));
-        // Another network is another chain.
+        // A new network adds a chain, so the table must be replaced.
         plan.networks.push(sample::network(3, false));
         assert_eq!(after.delta(&Ruleset::after(Family::V4, Some(&after), &plan)), None);
     }

@@ -1,7 +1,7 @@
-//! What of a table keeps clients from published ports. Pure.
+//! Rules that restrict which clients may reach published ports. Pure.
 //!
-//! It stands before the translation of destinations: there a packet has the port that was published, and its client's own address.
-//! What has come to another node is held against that node's rules.
+//! The chain runs before DNAT, where a packet still has the published port and the client's address. Traffic that
+//! enters at another node is checked against that node's rules.
 
 use model::{Access, Clients, FirewallRule, Protocol};
 
@@ -10,7 +10,7 @@ use super::confine::PUBLISHED;
 use super::{Action, Chain, Field, Hook, Match, Rule};
 use crate::plan::{Family, NodePlan};
 
-/// The chain, if there are rules.
+/// Returns the firewall chain, or `None` if the plan has no firewall rules.
 pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
     if plan.firewall.is_empty() {
         return None;
@@ -25,7 +25,7 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
             Access::Deny => rule("orca firewall deny", matches, Action::Drop),
         }
     });
-    // What goes elsewhere, and answers to what this host has asked, are none of its business.
+    // The firewall does not apply to other destinations, or to replies to this host's own connections.
     let others = [
         ("not published", PUBLISHED.neither().into()),
         ("not to this host", vec![Match::Local(false)]),
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
     use crate::plan::sample;
 
-    /// What the chain does with a client's packet to a port that is published.
+    /// Returns whether the chain accepts a client's packet to a published port.
     fn lets_pass(chain: &Chain, client: IpAddr, (protocol, port): (Protocol, u16)) -> bool {
         let holds = |condition: &Match| match condition {
             Match::Is(of) => *of == protocol,

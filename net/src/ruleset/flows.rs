@@ -1,13 +1,14 @@
-//! Which flows of the connection table lead where nothing should lead any more.
+//! Decides which conntrack entries point to a backend that should no longer receive their traffic.
 //!
-//! A connection's translation is decided at its first packet. What is answered goes on where it was led to as long as that runs,
-//! also where it drains. Until then a TCP or SCTP client tries again and again, and would be led to a node that is gone each time; a UDP
-//! client that never pauses would stick to "no backend" after one came. Nobody ends the connections of a node without power: to
-//! their clients it is merely silent, also to those that have asked a task at its own address.
-//!
-//! A connection that its server has reset is over for both ends, but Linux keeps it for ten seconds and takes a SYN from the same port for
-//! a part of it (`nf_conntrack_tcp_packet` begins anew only after a FIN, or a reset by the client). That client would be led to the same
-//! backend, whatever has become of it.
+//! A connection's NAT mapping is fixed by its first packet. Once the backend has replied, the flow stays with it for as
+//! long as it runs, even while it drains. Other entries must be deleted:
+//! - A TCP or SCTP client that retransmits its handshake would be sent to the same dead node each time.
+//! - A UDP client that never pauses would keep its "no backend" entry after a backend appears.
+//! - A node that loses power does not close its connections. Its clients see only silence, including those that
+//!   connected directly to a task's address.
+//! - After a server resets a connection, Linux keeps the entry for ten seconds and treats a SYN from the same port as
+//!   part of it (`nf_conntrack_tcp_packet` starts over only after a FIN, or a reset by the client). That client would
+//!   be sent to the same backend, even if the backend has been removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,58 +17,56 @@ use model::Protocol;
 
 use crate::plan::NodePlan;
 
-/// An entry of the connection table, but for those of connections that both ends have closed.
+/// A conntrack entry. Connections that both sides have closed are not represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Of which protocol.
     pub protocol: Protocol,
-    /// Where the client sends to.
+    /// The original destination address, before DNAT.
     pub destination: IpAddr,
-    /// To which port.
+    /// The original destination port.
     pub port: u16,
-    /// Who answers.
+    /// The source address of replies, which is the backend's address after DNAT.
     pub answerer: IpAddr,
-    /// From which port.
+    /// The source port of replies.
     pub answer_port: u16,
-    /// How far it is.
     pub stage: Stage,
 }
 
-/// How far a flow is.
+/// The state of a conntrack entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Nobody has answered yet.
+    /// No reply has been seen yet.
     Asks,
-    /// Packets have gone both ways.
+    /// Packets have been seen in both directions.
     Stands,
-    /// One end of a connection has begun to close it.
+    /// One side has started to close the connection.
     Closes,
-    /// A connection was reset.
+    /// The connection was reset.
     Reset,
 }
 
-/// A port, and an address of the host or all of them.
+/// A published port's protocol, number and host address. `None` means all addresses.
 type PublishedAt = (Protocol, u16, Option<IpAddr>);
 
-/// Where flows to this node's virtual addresses and published ports may lead.
+/// The valid backends of this node's VIPs and published ports, used to detect stale conntrack entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FlowGuards {
     vips: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
     ports: BTreeMap<PublishedAt, BTreeSet<(IpAddr, u16)>>,
-    /// They answer what was led to them before.
+    /// Draining backends, which still serve their existing flows.
     draining: BTreeSet<IpAddr>,
-    /// Containers here.
+    /// The addresses of local containers.
     here: BTreeSet<IpAddr>,
-    /// Tasks at other nodes that ports lead to, whether they are on a network of this node or not.
+    /// The backends of published ports on other nodes, whether or not this node has their network.
     away: BTreeSet<IpAddr>,
-    /// Tasks that run, or whose containers are still here. What they leave of flows is cut when they go.
+    /// Tasks that are running or still have a local container. Their remaining flows are deleted when they are removed.
     followed: BTreeSet<IpAddr>,
-    /// Those that were given up with their nodes.
+    /// Orphaned tasks on nodes that are down.
     lost: BTreeSet<IpAddr>,
 }
 
 impl FlowGuards {
-    /// The guards of a plan.
+    /// Builds the guards from a plan.
     pub fn of(plan: &NodePlan) -> Self {
         let mut ports: BTreeMap<PublishedAt, BTreeSet<(IpAddr, u16)>> = BTreeMap::new();
         for port in &plan.ports {
@@ -85,49 +84,52 @@ impl FlowGuards {
         }
     }
 
-    /// The guards of a plan that follows this one's. A task's end may be known before its container has left the network.
+    /// Builds the guards for the next plan. A stopped task remains tracked until its container has left the network.
     pub fn then(&self, plan: &NodePlan) -> Self {
         let mut next = Self::of(plan);
         next.followed.extend(self.followed.intersection(&next.here));
         next
     }
 
-    /// Whether an address is a container's, a task's or a virtual one.
+    /// Returns whether `address` belongs to a container, a task or a VIP.
     pub(crate) fn knows(&self, address: &IpAddr) -> bool {
         self.vips.contains_key(address)
             || [&self.here, &self.away, &self.followed, &self.lost].iter().any(|all| all.contains(address))
     }
 
-    /// Whether a port of this number is published, on whichever address.
+    /// Returns whether the port is published on any address.
     pub(crate) fn publishes(&self, protocol: Protocol, port: u16) -> bool {
         let next = self.ports.range((protocol, port, None)..).next();
         next.is_some_and(|((of, number, _), _)| (*of, *number) == (protocol, port))
     }
 
-    /// Takes in further containers here and their ports, which it did not [know](Self::knows) nor [publish](Self::publishes).
+    /// Adds new local containers and their published ports. Neither their addresses nor their ports may be in the
+    /// guards yet.
     pub(crate) fn add(&mut self, part: &NodePlan) {
         let Self { here, ports, .. } = Self::of(part);
         self.here.extend(here);
         self.ports.extend(ports);
     }
 
-    /// Whether nothing is guarded.
+    /// Returns whether there are no VIPs and no published ports.
     pub fn is_empty(&self) -> bool {
         self.vips.is_empty() && self.ports.is_empty()
     }
 
-    /// Whether flows that were right by these guards may be stale by the next ones: where a backend goes, or the first one comes.
+    /// Returns whether changing to `next` can make existing flows stale. This happens when a backend is removed, or a
+    /// VIP or port gets its first backend.
     pub fn strand(&self, next: &Self) -> bool {
         strand(&self.vips, &next.vips) || strand(&self.ports, &next.ports)
     }
 
-    /// Tasks that flows may still lead to, though they are no more by the [next](Self::then) guards.
+    /// Returns the tracked tasks that `next` no longer has. Flows may still point to them.
     pub fn gone(&self, next: &Self) -> BTreeSet<IpAddr> {
         self.followed.difference(&next.followed).copied().collect()
     }
 
-    /// Whether a flow should be cut, so that its next packet is balanced anew. `local` tells the host's own addresses, `gone` those of
-    /// tasks that have just gone.
+    /// Returns whether a conntrack entry should be deleted, so that the flow's next packet is load-balanced again.
+    ///
+    /// `local` holds the host's own addresses, and `gone` the addresses of tasks that were just removed.
     pub fn is_stale(&self, flow: Flow, local: &BTreeSet<IpAddr>, gone: &BTreeSet<IpAddr>) -> bool {
         if self.lost.contains(&flow.answerer) {
             return true;
@@ -195,20 +197,20 @@ mod tests {
         let guards = FlowGuards::of(&sample::plan());
         let (local, none) = (["192.0.2.1".parse().unwrap()].into(), BTreeSet::new());
         for (case, stale) in [
-            (flow("10.1.0.2", 99, "10.1.0.5", 99), false), // a backend of the virtual address
-            (flow("10.1.0.2", 99, "10.1.0.9", 99), true),  // no longer one
-            (flow("10.2.0.2", 99, "10.2.0.2", 99), true),  // refused so far: try again
+            (flow("10.1.0.2", 99, "10.1.0.5", 99), false), // a backend of the VIP
+            (flow("10.1.0.2", 99, "10.1.0.9", 99), true),  // no longer a backend
+            (flow("10.2.0.2", 99, "10.2.0.2", 99), true),  // refused so far, must be balanced again
             (flow("192.0.2.1", 5353, "10.1.0.5", 53), false),
             (flow("192.0.2.1", 5353, "10.1.0.6", 53), true),
-            (flow("192.0.2.1", 5353, "192.0.2.1", 5353), true), // from before it was published
-            (flow("198.51.100.7", 5353, "198.51.100.7", 5353), false), // somebody else's server
+            (flow("192.0.2.1", 5353, "192.0.2.1", 5353), true), // from before the port was published
+            (flow("198.51.100.7", 5353, "198.51.100.7", 5353), false), // an external server
             (flow("192.0.2.1", 53, "192.0.2.1", 53), false),
         ] {
             for stage in [Stage::Asks, Stage::Stands] {
                 assert_eq!(guards.is_stale(Flow { stage, ..case }, &local, &none), stale, "{case:?}");
             }
         }
-        // The same number of another protocol is another port.
+        // The same port number with another protocol is a different port.
         let tcp = Flow { protocol: Protocol::Tcp, ..flow("192.0.2.1", 5353, "10.1.0.6", 53) };
         assert!(!guards.is_stale(tcp, &local, &none));
     }
@@ -232,14 +234,14 @@ mod tests {
             let stale = |flow| guards.is_stale(flow, &BTreeSet::new(), &gone);
             (gone.len(), asks.map(stale), stands.map(stale))
         };
-        // A connection that stands is nobody's who was never known to be anywhere.
+        // An established connection to a backend that was never tracked is not stale.
         assert_eq!(next(|_, _| ()), (0, [true; 3], [false, false, true]));
         let begins = |plan: &mut NodePlan, away: IpAddr| {
             plan.vips[0].backends.push(away);
             plan.running = plan.vips[0].backends.iter().copied().collect();
         };
         assert_eq!(next(begins), (0, [false; 3], [false; 3]));
-        // An answer may be on its way from who has just left the balancer; a datagram that nobody answered is better led elsewhere.
+        // A draining backend's reply may still be in flight. An unreplied UDP flow should move to another backend.
         let drains = |plan: &mut NodePlan, away: IpAddr| {
             plan.vips[0].backends.pop();
             plan.draining.insert(away);
@@ -251,12 +253,13 @@ mod tests {
             plan.running.remove(&away);
         };
         assert_eq!(next(ends), (1, [true; 3], [true; 3]));
-        // One that goes at once, as its node has; and one that is only led to no more.
+        // A backend that is removed without draining, as when its node fails. Then a backend whose VIP is removed while
+        // it runs.
         assert_eq!(next(begins).0, 0);
         assert_eq!(next(ends), (1, [true; 3], [true; 3]));
         assert_eq!(next(begins).0, 0);
         assert_eq!(next(|plan, _| plan.vips.clear()), (0, [false; 3], [false; 3]));
-        // One that is here is gone when its container is.
+        // A local task counts as removed only when its container is detached.
         assert_eq!(next(ends).0, 1);
         assert_eq!(next(|plan, _| plan.running.clear()).0, 0);
         assert_eq!(next(|plan, _| plan.attachments.clear()).0, 2);

@@ -1,9 +1,11 @@
-//! What of a table is about clients of published ports that cross from one node to another. Pure.
+//! Routing mesh rules, which forward clients of published ports between nodes. Pure.
 //!
-//! Where a client enters, its packets are led to a backend as ever, and if that is at another node, a mark (`mark_remote`) has them routed
-//! there by the device for that, with the client's own address. Where they come out, the link address tells the node of entry: it
-//! becomes the zone of the connection, so that one client port that enters at two nodes is two connections, and answers are
-//! marked by it and go back the way that they came.
+//! The entry node picks a backend with DNAT as usual. If the backend is on another node, the `mark_remote` chain marks
+//! the packets so that they are routed there through the ingress interface. The packets keep the client's address.
+//!
+//! On the backend's node, the source MAC address identifies the entry node and becomes the connection's conntrack zone.
+//! The same client port entering at two nodes therefore forms two connections. Replies are marked by zone and return
+//! through the entry node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,31 +20,31 @@ use crate::plan::{Family, NodePlan};
 
 /// Maps a published port and a backend on another node to the mark that routes to that node.
 const AWAY: &str = "remote_backend_marks";
-/// The same backends without marks: Linux 6.1 refuses to ask a map only whether something is in it.
+/// The set of remote backends without their marks. Linux 6.1 rejects a plain membership test on a map.
 const LED_AWAY: &str = "remote_backends";
-/// Backends here, with their ports.
+/// The set of local backends with their ports.
 const HERE: &str = "local_backends";
-/// Other nodes' own addresses, each with backends that are there.
+/// The set that pairs each other node's address with the backends on that node.
 const HOME: &str = "nodes_of_backends";
 const CHAIN: &str = "from_ingress";
 
-/// The way of clients to and from other nodes.
+/// Builds the sets and rules for published-port traffic to and from other nodes.
 pub(super) struct Ingress {
     family: Family,
     device: String,
     away: BTreeMap<(Protocol, u16, IpAddr), Zone>,
     here: BTreeSet<(IpAddr, Protocol, u16)>,
     home: BTreeSet<(IpAddr, IpAddr)>,
-    /// Ports that lead to other nodes.
+    /// The published ports that have backends on other nodes.
     ports: [Set; 2],
     segment: u16,
 }
 
-/// Names of the sets of such ports.
+/// The names of the sets of published ports that have backends on other nodes.
 const PORTS: Ports = Ports(["remote_ports_at", "remote_ports"]);
 
 impl Ingress {
-    /// The one of a plan, if it has one.
+    /// Returns the builder for a plan, or `None` if the plan does not use the routing mesh.
     pub(super) fn of(family: Family, plan: &NodePlan) -> Option<Self> {
         let (mesh, crossing) = plan.crossing()?;
         let of_family = |address: &IpAddr| Family::of(*address) == family;
@@ -53,13 +55,13 @@ impl Ingress {
         let is_away = |address: &IpAddr| of_family(address) && crossing.away.contains_key(address);
         let at = |zone: Zone| away.iter().filter(move |(_, at)| **at == zone).map(|((.., address), _)| *address);
         let nodes = mesh.peers.iter().map(|peer| (peer.endpoint.ip(), peer.zone)).filter(|(node, _)| of_family(node));
-        // Which port led to who drains is not known any more.
+        // The plan no longer records which port a draining backend served, so include all ports.
         let drains = plan.draining.iter().any(is_away);
         let leads_away = |port: &&crate::plan::PortPlan| {
             port.is_on(family) && (drains || port.backends.iter().any(|backend| is_away(&backend.ip())))
         };
         let ports = PORTS.sets(plan.ports.iter().filter(leads_away));
-        // What IP and TCP put before a segment.
+        // The combined size of the IP and TCP headers.
         let headers = if family == Family::V4 { 40 } else { 60 };
         Some(Self {
             family,
@@ -105,7 +107,8 @@ impl Ingress {
         not_in_set(&[Field::Destination], LED_AWAY)
     }
 
-    /// What comes is from anybody, but not from a link.
+    /// Returns the anti-spoofing rules for the ingress interface. They set the conntrack zone and accept any source
+    /// except IPv6 link-local addresses.
     pub(super) fn sources(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         if self.family == Family::V6 {
@@ -117,7 +120,7 @@ impl Ingress {
         rules
     }
 
-    /// A container of this node that asks for a published port.
+    /// Returns the rule that lets a local container reach a published port's backend on another node.
     pub(super) fn asked_by_container(&self) -> Rule {
         let matches = vec![in_set(&[Field::Destination], LED_AWAY), Match::Translated];
         rule("a published port that leads to another node", matches, Action::Accept)
@@ -127,7 +130,7 @@ impl Ingress {
         rule("clients that entered at other nodes", vec![self.comes()], Action::Goto(CHAIN.into()))
     }
 
-    /// Other nodes' clients reach the published ports of containers here, and nothing else.
+    /// Returns the chain that restricts clients from other nodes to the published ports of local containers.
     pub(super) fn chain(&self) -> Chain {
         let published = in_set(&port_key_shape(true).1, HERE);
         let rules = vec![
@@ -139,7 +142,7 @@ impl Ingress {
         Chain { name: CHAIN.into(), hook: None, rules }
     }
 
-    /// What crosses is what a published port leads away.
+    /// Returns the forward rules that let only published-port traffic leave through the ingress interface.
     pub(super) fn forward(&self) -> [Rule; 2] {
         [
             rule("published ports that lead to other nodes", vec![self.goes(), Match::Translated], Action::Accept),
@@ -147,7 +150,7 @@ impl Ingress {
         ]
     }
 
-    /// To the host itself come answers to what it has asked.
+    /// Returns the input rules that let only replies reach the host through the ingress interface.
     pub(super) fn to_the_host(&self) -> [Rule; 2] {
         [
             rule("answers to the host", vec![self.comes(), Match::Established], Action::Accept),
@@ -155,8 +158,11 @@ impl Ingress {
         ]
     }
 
-    /// Clients keep their addresses, but for those that could not be answered under theirs: this host's 127.0.0.1, and another node
-    /// that would be led home, which appear as this node.
+    /// Returns the SNAT rules for traffic that leaves through the ingress interface.
+    ///
+    /// Clients keep their addresses, unless the port uses SNAT or a reply could not reach them. The latter applies to
+    /// this host's 127.0.0.1 and to a node that is forwarded to its own backend. These clients are masqueraded as this
+    /// node.
     pub(super) fn sources_nat(&self, family: Family, hidden: impl Iterator<Item = Vec<Match>>) -> Vec<Rule> {
         let mut rules = Vec::new();
         if family == Family::V4 {
@@ -173,7 +179,7 @@ impl Ingress {
         rules
     }
 
-    /// The chains that see to zones, marks and lengths.
+    /// Returns the base chains that set routing marks and clamp the TCP MSS.
     pub(super) fn hooks(&self, prefix: &str) -> Vec<Chain> {
         let unmarked = Zone::NONE.mark();
         let answer = || vec![Match::Back, Match::FromZone];
@@ -187,8 +193,8 @@ impl Ingress {
             let fields = vec![Field::FirstProtocol, Field::FirstPort, Field::Destination];
             rule("on to the backend's node", matches, Action::MarkOf { fields, map: AWAY.into() })
         };
-        // What this host sends is routed anew as soon as its destination is translated, when no mark says the way yet: until then it
-        // has one that any way is right for.
+        // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
+        // placeholder mark that has a route to any destination.
         let to_ports = PORTS.either().map(|condition| {
             // Only the host's own packets: marking a re-injected packet would reroute it.
             let matches = vec![Match::ToDevice("lo".into()), condition, Match::Local(true)];

@@ -1,8 +1,9 @@
-//! What holds containers on one bridge device apart from each other's addresses. Pure.
+//! Rules that stop containers on one bridge from spoofing each other's addresses. Pure.
 //!
-//! On a link whoever says that an address is its own is believed, and gets what is sent there. So the ports of a bridge device let nobody
-//! speak in another container's name, nor in the node's: neither to neighbours that look for an address, nor in packets, nor by the link
-//! address, by which the device learns who is where. What nobody was given is free, for programs that pass an address on among them (VRRP).
+//! On a shared link, any host that claims an address receives its traffic. These rules drop frames in which a bridge
+//! port uses the address of another container or of the node: in ARP or neighbour advertisements, as the source IP
+//! address, or as the source MAC address, which the bridge learns from. Unassigned addresses stay usable, for programs
+//! that move an address between containers (VRRP).
 
 use std::net::IpAddr;
 
@@ -13,15 +14,15 @@ use super::delta::keep_capacity;
 use super::{Action, Datum, EtherType, Field, Hook, Match, Ruleset, Set, Sight, Type};
 use crate::plan::{Family, NodePlan};
 
-/// Addresses that somebody has, and by which port.
+/// The sets of assigned IP addresses, and of the bridge port that owns each one.
 const GIVEN: &str = "given";
 const OWNERS: &str = "owners";
-/// The same of link addresses.
+/// The sets of assigned MAC addresses, and of the bridge port that owns each one.
 const LINKS: &str = "given_macs";
 const LINK_OWNERS: &str = "mac_owners";
 
 impl Ruleset {
-    /// The table of a plan for ports of bridge devices.
+    /// Builds the anti-spoofing table for the bridge ports of a plan.
     pub fn of_links(family: Family, previous: Option<&Self>, plan: &NodePlan) -> Self {
         let sight = Sight::Link(family);
         let mut sets = sets(family, plan);
@@ -31,7 +32,8 @@ impl Ruleset {
             let foreign = [in_set(&[field], given), not_in_set(&[Field::IifName, field], owners)];
             rule(comment, [ours()].into_iter().chain(matches).chain(foreign).collect(), Action::Drop)
         };
-        // An advertisement has type 136 and code 0, where others have their source port.
+        // A neighbour advertisement has ICMPv6 type 136 and code 0, at the offset where TCP and UDP have the source
+        // port.
         let (packets, claims) = match family {
             Family::V4 => (EtherType::Ipv4, vec![Match::EtherType(EtherType::Arp)]),
             Family::V6 => (EtherType::Ipv6, vec![Match::IsIcmpv6, Match::PortIs(Field::SourcePort, 136 << 8)]),

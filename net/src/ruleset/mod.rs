@@ -1,12 +1,12 @@
-//! The nftables table of a plan, as a value. Pure.
+//! The nftables tables of a plan, as plain data. Pure.
 //!
-//! [`Ruleset::of`] builds it, [`Ruleset::to_text`] prints it as `nft list table` does (the golden form of the tests),
-//! [`crate::nft`] encodes it for the kernel. [`FlowGuards`] tells which flows of the connection table are stale.
+//! [`Ruleset::new`] builds a table, [`Ruleset::to_text`] prints it like `nft list table` (the format of the golden
+//! tests), and [`crate::nft`] encodes it for the kernel. [`FlowGuards`] decides which conntrack entries are stale.
 //!
-//! A node has one table for IPv4 and, with networks that have IPv6, a second one: the same rules over the other addresses. Where it has
-//! bridge devices there are two for what passes between their ports.
-//! A table holds only what this node's traffic needs, and accepts nothing on behalf of other tables: `accept` in
-//! one table never undoes the `drop` of another.
+//! A node has one table for IPv4. If any network has IPv6, a second table has the same rules for IPv6 addresses. If the
+//! node has bridges, two more tables filter the traffic between bridge ports. A table holds only the rules that this
+//! node's traffic needs. It cannot accept packets on behalf of other tables, because `accept` in one table never
+//! overrides `drop` in another.
 
 mod asking;
 mod balance;
@@ -32,333 +32,318 @@ use crate::plan::{Family, NodeKey};
 pub use delta::SetDelta;
 pub use flows::{Flow, FlowGuards, Stage};
 
-/// What slots of source addresses are hashed with: "orca". Were it another one, clients would move.
+/// The seed for hashing source addresses to slots: "orca" in ASCII. Changing it would move clients to other backends.
 pub const SLOT_SEED: u32 = 0x6f72_6361;
 
-/// Which packets a table sees; all addresses in it are of the family.
+/// The nftables family of a table, with the IP family of all addresses in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sight {
-    /// Those that come to the host, from it or by way of it.
+    /// An `ip` or `ip6` table, which sees packets to, from or through the host.
     Host(Family),
-    /// Those that come to ports of bridge devices.
+    /// A `bridge` table, which sees packets that arrive on bridge ports.
     Link(Family),
 }
 
 impl Sight {
-    /// All of them.
     pub const ALL: [Self; 4] =
         [Self::Host(Family::V4), Self::Host(Family::V6), Self::Link(Family::V4), Self::Link(Family::V6)];
 
-    /// Of which family.
+    /// Returns the IP address family.
     pub const fn family(self) -> Family {
         match self {
             Self::Host(family) | Self::Link(family) => family,
         }
     }
 
-    /// Name of a node's table. The two for links are of one kind to the kernel.
+    /// Returns the name of a node's table. Both bridge tables have the same nftables family, so the IPv6 one gets a
+    /// suffix.
     pub fn table(self, key: &NodeKey) -> String {
         if self == Self::Link(Family::V6) { format!("{}_6", key.table()) } else { key.table() }
     }
 }
 
-/// One table.
+/// One nftables table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruleset {
-    /// Whose packets it sees.
     pub sight: Sight,
-    /// Its name.
+    /// The table name.
     pub table: String,
-    /// Its sets and maps.
+    /// The table's sets and maps.
     pub sets: Vec<Set>,
-    /// Its chains; a chain comes after those it jumps to.
+    /// The table's chains. A chain comes after the chains that it jumps to.
     pub chains: Vec<Chain>,
-    /// Comments on sets and chains by their names, for people who list them.
+    /// Comments by set or chain name, shown by `nft list`.
     pub comments: BTreeMap<String, String>,
 }
 
-/// A set, or a map when it has a value type.
+/// An nftables set, or a map if it has a value type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Set {
-    /// Its name.
     pub name: String,
-    /// Types of a key's parts.
+    /// The types of the key's parts.
     pub key: Vec<Type>,
-    /// Types of a value's parts; [`Type::Verdict`] alone for a verdict map; empty for a set.
+    /// The types of the value's parts. Empty for a set, and only [`Type::Verdict`] for a verdict map.
     pub value: Vec<Type>,
-    /// What is in it, sorted and without duplicates.
+    /// The elements, sorted and without duplicates.
     pub elements: Vec<Element>,
-    /// How many elements it has room for; sets of prefixes grow as they must.
+    /// The maximum number of elements. Ignored for prefix sets, which grow as needed.
     pub capacity: u32,
 }
 
-/// Type of a part of a key or value, as nft names them.
+/// The nftables data type of one part of a key or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
-    /// Device name.
+    /// An interface name.
     IfName,
-    /// Address of the table's family.
+    /// An IP address of the table's family.
     Address,
-    /// Link address.
     LinkAddress,
-    /// Prefixes of the table's family: an interval set of addresses.
+    /// A prefix of the table's family. Makes the set an interval set.
     Prefix,
-    /// Transport protocol.
+    /// A transport protocol.
     Protocol,
-    /// Port.
     Port,
-    /// A slot of a balancer: a 32-bit number in the host's byte order (nft's `mark` has that representation).
+    /// A load balancer slot: a 32-bit number in host byte order, like nft's `mark` type.
     Slot,
-    /// What to do.
+    /// An nftables verdict, such as a jump.
     Verdict,
 }
 
-/// An element of a set.
+/// An element of a set or map.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Element {
-    /// The key's parts.
+    /// The parts of the key.
     pub key: Vec<Datum>,
-    /// The value's parts; empty in a set.
+    /// The parts of the value. Empty in a set.
     pub value: Vec<Datum>,
 }
 
-/// A part of a key or value.
+/// One part of the key or value of a set element.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Datum {
-    /// Device name.
+    /// An interface name.
     IfName(String),
-    /// Address.
     Address(IpAddr),
-    /// Link address.
     LinkAddress([u8; 6]),
-    /// Prefix.
     Prefix(IpSubnet),
-    /// Protocol.
     Protocol(Protocol),
-    /// Port.
     Port(u16),
-    /// Slot.
+    /// A load balancer slot or a packet mark.
     Slot(u32),
-    /// Jump to a chain.
+    /// A jump to the named chain.
     Jump(String),
 }
 
-/// A chain.
+/// An nftables chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Its name.
     pub name: String,
-    /// Where the kernel calls it; `None`: only other chains do.
+    /// The hook of a base chain. `None` for a chain that is only reached from other chains.
     pub hook: Option<Hook>,
-    /// Its rules.
     pub rules: Vec<Rule>,
 }
 
-/// Where the kernel calls a chain. The policy is always `accept`: this table denies by rule, and only its own traffic.
+/// The type, hook and priority of a base chain. The policy is always `accept`: Orca's tables deny only by explicit
+/// rule, and only Orca's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Hook {
-    /// Filter at ports of bridge devices, before these learn who is where.
+    /// Filters packets on bridge ports, before the bridge learns their source MAC address.
     Ports,
-    /// Filter at `raw` priority, before connections are looked up.
+    /// Filters incoming packets at `raw` priority, before connection tracking.
     RawPrerouting,
-    /// The same for what this namespace's own processes send.
+    /// Filters locally generated packets at `raw` priority, before connection tracking.
     RawOutput,
     ManglePrerouting,
     NatPrerouting,
-    /// Filter behind the translation of destinations.
+    /// Filters incoming packets after DNAT.
     AfterDnat,
-    /// Before the translation of what this host sends; a mark that changes has it routed anew.
+    /// Sees locally generated packets before DNAT. Changing the mark reroutes the packet.
     RouteBeforeDnat,
-    /// The same behind it.
+    /// Sees locally generated packets after DNAT. Changing the mark reroutes the packet.
     RouteAfterDnat,
     NatOutput,
     ManglePostrouting,
     NatPostrouting,
-    /// Filter after everything else, translation too.
+    /// Filters outgoing packets after all other chains, including NAT.
     LastPostrouting,
     FilterInput,
-    /// Filter behind all that others have for incoming packets.
+    /// Filters incoming packets after the input chains of all other programs.
     LastInput,
     FilterForward,
     FilterOutput,
 }
 
-/// A rule: when all matches hold, the action is taken.
+/// An nftables rule. The action runs if all matches hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// What it is about, for people who list the table.
+    /// The rule's purpose, shown by `nft list`.
     pub comment: &'static str,
-    /// What must hold.
     pub matches: Vec<Match>,
-    /// What is done then.
     pub action: Action,
 }
 
-/// Something of a packet.
+/// A value of a packet or its connection that a rule can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Field {
-    /// Device it came in by.
+    /// The name of the input interface.
     IifName,
-    /// Source address.
+    /// The source IP address.
     Source,
-    /// Destination address.
+    /// The destination IP address.
     Destination,
-    /// Source link address.
     LinkSource,
-    /// Address that a message among neighbours claims: of ARP's sender, or the target of an advertisement.
+    /// The IP address that a neighbour message claims: the ARP sender address, or the target of an IPv6 neighbour
+    /// advertisement.
     Claimed,
-    /// Transport protocol.
+    /// The transport protocol.
     Protocol,
-    /// Destination port.
+    /// The destination port.
     Port,
-    /// Source port.
     SourcePort,
-    /// Destination address of the connection's first packet.
+    /// The connection's original destination address, before DNAT.
     FirstDestination,
-    /// Destination port of it.
+    /// The connection's original destination port, before DNAT.
     FirstPort,
-    /// Transport protocol of the connection's first packet.
+    /// The transport protocol of the connection's first packet.
     FirstProtocol,
-    /// A slot drawn at random, below the given number.
+    /// A random slot below the given count.
     Slot(u32),
-    /// The slot of the source address, below the given number: the same on all nodes.
+    /// A slot below the given count, hashed from the source address. All nodes compute the same slot.
     SlotOfSource(u32),
 }
 
 /// A condition on a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Match {
-    /// It came in by a device whose name begins so.
+    /// The name of the input interface starts with this prefix.
     FromDevices(String),
-    /// It came in by this device.
+    /// The input interface has this name.
     FromDevice(String),
-    /// It came in by no device whose name begins so.
+    /// The name of the input interface does not start with this prefix.
     NotFromDevices(String),
     /// The input interface is not this device.
     NotFromDevice(String),
     /// The output interface is not this device.
     NotToDevice(String),
-    /// It leaves by a device whose name begins so.
+    /// The name of the output interface starts with this prefix.
     ToDevices(String),
-    /// It leaves by this device.
+    /// The output interface has this name.
     ToDevice(String),
-    /// The fields, concatenated, are (or are not) in a set.
+    /// The concatenation of the fields is in a set.
     InSet {
-        /// Which.
         fields: Vec<Field>,
-        /// Name of the set.
+        /// The name of the set.
         set: String,
-        /// Whether they must not be in it.
+        /// Whether to invert the match.
         negate: bool,
     },
-    /// A field lies in a prefix.
+    /// The address in the field is within this prefix.
     InPrefix(Field, IpSubnet),
-    /// A field is an address.
+    /// The field equals this address.
     Address(Field, IpAddr),
-    /// A field lies in 127.0.0.0/8, or is ::1.
+    /// The address in the field is in 127.0.0.0/8, or is ::1.
     InLoopback(Field),
-    /// A field is another address than the host's own ::1.
+    /// The address in the field is not ::1.
     NotLoopback(Field),
-    /// Its source lies in fe80::/10.
+    /// The source address is in fe80::/10.
     FromLinkLocal,
-    /// It is ICMPv6, which neighbours find each other by.
+    /// The packet is ICMPv6, which includes neighbour discovery.
     IsIcmpv6,
-    /// It is of this protocol of the link's.
+    /// The frame has this EtherType.
     EtherType(EtherType),
-    /// The connection's first packet was (or was not) addressed to a prefix in this set.
+    /// The connection's original destination address is within a prefix of a set.
     OriginalDestination {
-        /// Name of the set.
+        /// The name of the set.
         set: String,
-        /// Whether it must not have been.
+        /// Whether to invert the match.
         negate: bool,
     },
-    /// It goes the way of the connection's first packet.
+    /// The packet travels in the connection's original direction.
     Forth,
-    /// It goes the other way.
+    /// The packet travels in the connection's reply direction.
     Back,
-    /// The connection's first packet came from another node.
+    /// The connection has a conntrack zone, which means that another node forwarded it here.
     FromZone,
-    /// It has this mark.
+    /// The packet has this mark.
     Marked(u32),
-    /// It begins a TCP connection, or is the answer to that.
+    /// The TCP SYN flag is set (SYN or SYN-ACK).
     IsSyn,
-    /// The connection is known, or an error about a known one.
+    /// The conntrack state is established or related.
     Established,
-    /// The connection's destination was translated.
+    /// DNAT was applied to the connection.
     Translated,
     /// The packet is exempt from connection tracking.
     Untracked,
     /// The source is not an address of this host.
     RemoteSource,
-    /// Its destination is (or is not) an address of this host.
+    /// The destination is (`true`) or is not (`false`) an address of this host.
     Local(bool),
-    /// It is of this protocol.
+    /// The packet has this transport protocol.
     Is(Protocol),
-    /// A port of it is this one.
+    /// The port in the field equals this number.
     PortIs(Field, u16),
 }
 
-/// A protocol that a link carries.
+/// The protocol of an Ethernet frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u16)]
-#[allow(missing_docs)]
 pub enum EtherType {
     Ipv4 = 0x0800,
     Arp = 0x0806,
     Ipv6 = 0x86dd,
 }
 
-/// What a rule does.
+/// The action of an nftables rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Done with this table.
+    /// Accepts the packet. Other tables may still drop it.
     Accept,
-    /// Silently gone.
+    /// Drops the packet silently.
     Drop,
-    /// On with another chain, without return.
+    /// Continues in another chain without returning.
     Goto(String),
-    /// The verdict that a map gives for a field; the next rule if it has none.
+    /// Looks up a field in a verdict map. Continues with the next rule if the map has no entry.
     Dispatch {
-        /// Which field.
+        /// The lookup key.
         field: Field,
-        /// Name of the verdict map.
+        /// The name of the verdict map.
         map: String,
     },
-    /// New destination from a map, with a port if the map's values have one; the next rule if it has none.
+    /// Translates the destination to an address, and optionally a port, from a map. Continues with the next rule if the
+    /// map has no entry.
     Dnat {
-        /// The key.
+        /// The fields that form the lookup key.
         fields: Vec<Field>,
-        /// Name of the map.
+        /// The name of the map.
         map: String,
-        /// Whether its values hold a port.
+        /// Whether the map's values include a port.
         port: bool,
     },
-    /// New source address from a map.
+    /// Translates the source to an address from a map.
     Snat {
-        /// The key.
+        /// The lookup key.
         field: Field,
-        /// Name of the map.
+        /// The name of the map.
         map: String,
     },
-    /// New source address: that of the device by which it leaves.
+    /// Translates the source to the address of the output interface.
     Masquerade,
-    /// Rewritten in place, without a connection being tracked: this port becomes that number.
+    /// Rewrites a port in the packet, without connection tracking.
     SetPort {
-        /// Of which protocol the packet is.
+        /// The packet's transport protocol.
         protocol: Protocol,
-        /// Which port.
+        /// The port field to rewrite.
         field: Field,
-        /// What it becomes.
+        /// The new port number.
         port: u16,
     },
-    /// The connection's zone, of its first packet's direction, becomes what the link address says where it came from.
+    /// Sets the conntrack zone of the original direction from the source MAC address, which identifies the entry node.
     ZoneOfLink,
     /// Ends the packet's exemption from connection tracking, by assigning the default zone.
     Track,
-    /// Its mark becomes this number.
+    /// Sets the packet's mark.
     Mark(u32),
-    /// Its mark becomes this number with the connection's zone in its lower half.
+    /// Sets the packet's mark to this number, with the conntrack zone in the lower 16 bits.
     MarkOfZone(u32),
     /// Sets the packet's mark from a map. The mark is unchanged if the map has no entry.
     MarkOf {
@@ -367,23 +352,23 @@ pub enum Action {
         /// The name of the map.
         map: String,
     },
-    /// The largest segment that it announces becomes no more than this.
+    /// Clamps the TCP maximum segment size (MSS) option to this value.
     ClampSegments(u16),
-    /// Sent once more, to this address by this device; on with the next rule.
+    /// Sends a copy of the packet (nft's `dup`), and continues with the next rule.
     Again {
-        /// Where to; the packet keeps its destination.
+        /// The address that the copy is routed to. The copy keeps its destination address.
         to: IpAddr,
-        /// By which device.
+        /// The output interface of the copy.
         device: String,
     },
-    /// Refused with a TCP reset.
+    /// Rejects the packet with a TCP reset.
     RejectTcp,
-    /// Refused with ICMP port unreachable.
+    /// Rejects the packet with ICMP port unreachable.
     RejectPort,
 }
 
 impl Ruleset {
-    /// The set or map of that name.
+    /// Returns the set or map with the given name.
     pub fn set(&self, name: &str) -> Option<&Set> {
         self.sets.iter().find(|set| set.name == name)
     }

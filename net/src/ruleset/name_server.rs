@@ -1,9 +1,10 @@
-//! The table inside a container's namespace that leads port 53 of its name server's address to where the server listens.
+//! The table in a container's network namespace that redirects port 53 of the DNS address to the port on which the DNS
+//! server listens.
 //!
-//! The server listens elsewhere so that a container may have port 53 for a server of its own. Ports are rewritten
-//! packet by packet rather than translated by connection: nothing has to be tracked in the container, whose other
-//! traffic pays nothing. Questions are rewritten before the connection table sees them and answers after it, so that
-//! a container that does track connections sees one and the same.
+//! The server uses another port so that the container can run its own server on port 53. Ports are rewritten per packet
+//! instead of with NAT, so the container needs no connection tracking and its other traffic is not slowed down. Queries
+//! are rewritten before conntrack and responses after it, so a container that does track connections sees a single
+//! connection.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use crate::resolve::ADDRESS;
 const QUESTIONS: &str = "to where the name server listens";
 const ANSWERS: &str = "from the port that was asked";
 
-/// What a container sends itself.
+/// The family of the table, which sees the IPv4 packets that a container sends to itself.
 const OWN: Sight = Sight::Host(Family::V4);
 
 impl Ruleset {
-    /// The table for a server that listens on these ports of its address.
+    /// Builds the redirect table for a DNS server that listens on the given UDP and TCP ports.
     pub fn name_server(udp: u16, tcp: u16) -> Self {
         let ports = [(Protocol::Udp, udp), (Protocol::Tcp, tcp)];
         let asked = ADDRESS.port();
@@ -37,8 +38,10 @@ impl Ruleset {
 }
 
 impl Ruleset {
-    /// The same by translation, for who may not rewrite: in namespaces of other users kernels since 6.17 refuse to let packets be
-    /// changed.
+    /// Builds the DNS redirect table with DNAT instead of port rewriting.
+    ///
+    /// Since Linux 6.17, the kernel does not allow rewriting packets in network namespaces owned by another user
+    /// namespace.
     pub fn translated_name_server(udp: u16, tcp: u16) -> Self {
         let element = |(protocol, own)| Element {
             key: vec![Datum::Protocol(protocol), Datum::Port(ADDRESS.port())],

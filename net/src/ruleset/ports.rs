@@ -1,21 +1,21 @@
-//! Ports of the host in sets: one that is bound to an address leaves the same number alone at all others. Pure.
+//! Sets of host ports. A port bound to one address does not affect the same port number on other addresses. Pure.
 
 use super::build::{in_set, not_in_set, set};
 use super::{Datum, Field, Match, Set, Type};
 use crate::plan::PortPlan;
 
-/// Names of two sets: ports of one address of the host, and ports of all its addresses.
+/// The names of two sets: ports bound to one host address, and ports on all host addresses.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ports(pub(super) [&'static str; 2]);
 
 impl Ports {
-    /// Each with whether its ports are bound to an address.
+    /// Returns each set's name and whether its ports are bound to an address.
     fn named(self) -> [(&'static str, bool); 2] {
         let [bound, all] = self.0;
         [(bound, true), (all, false)]
     }
 
-    /// The two sets with these ports.
+    /// Builds the two sets from `ports`.
     pub(super) fn sets<'a>(self, ports: impl Iterator<Item = &'a PortPlan> + Clone) -> [Set; 2] {
         self.named().map(|(name, bound)| {
             let of_kind = ports.clone().filter(|port| port.host_address().is_some() == bound);
@@ -23,17 +23,17 @@ impl Ports {
         })
     }
 
-    /// What holds for a packet to one of them: the one or the other.
+    /// Returns two alternative matches. A packet to one of the ports satisfies at least one of them.
     pub(super) fn either(self) -> [Match; 2] {
         self.named().map(|(name, bound)| in_set(&port_key_shape(bound).1, name))
     }
 
-    /// What holds for a packet to none of them: both.
+    /// Returns two matches that both hold for a packet to none of the ports.
     pub(super) fn neither(self) -> [Match; 2] {
         self.named().map(|(name, bound)| not_in_set(&port_key_shape(bound).1, name))
     }
 
-    /// What holds for packets of a connection that was begun with one of them: the one or the other.
+    /// Returns two alternative matches for connections whose original destination, before DNAT, is one of the ports.
     pub(super) fn either_at_first(self) -> [Match; 2] {
         let first = |field| match field {
             Field::Destination => Field::FirstDestination,
@@ -47,14 +47,14 @@ impl Ports {
     }
 }
 
-/// What a port is found by.
+/// Returns the set key of a published port.
 pub(super) fn port_key(port: &PortPlan) -> Vec<Datum> {
     let mut key: Vec<Datum> = port.host_address().map(Datum::Address).into_iter().collect();
     key.extend([Datum::Protocol(port.protocol), Datum::Port(port.published)]);
     key
 }
 
-/// The types of such a key, and where a packet has its parts.
+/// Returns the types of a port's set key, and the packet fields that form the key.
 pub(super) fn port_key_shape(bound: bool) -> (Vec<Type>, Vec<Field>) {
     if bound {
         let fields = vec![Field::Destination, Field::Protocol, Field::Port];

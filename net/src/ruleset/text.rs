@@ -1,4 +1,4 @@
-//! The text form of a ruleset, as `nft list table` prints it, one element a line.
+//! Formats a ruleset like `nft list table`, with one element per line.
 
 use std::fmt::{self, Write as _};
 
@@ -8,7 +8,7 @@ use super::{Action, Chain, Datum, EtherType, Field, Hook, Match, Ruleset, SLOT_S
 use crate::plan::Family;
 
 impl Ruleset {
-    /// The table as text.
+    /// Formats the table in nft syntax.
     pub fn to_text(&self) -> String {
         let word = if matches!(self.sight, Sight::Link(_)) { "bridge" } else { "ip" };
         let mut text = format!("table {word} {} {{\n", self.table);
@@ -31,7 +31,7 @@ impl Ruleset {
     }
 }
 
-/// The same text with the words that nft has for IPv6.
+/// Replaces nft's IPv4 keywords in `text` with their IPv6 equivalents.
 fn in_words_of_ipv6(text: String) -> String {
     const WORDS: [(&str, &str); 9] = [
         ("table ip ", "table ip6 "),
@@ -85,7 +85,7 @@ fn chain_text(chain: &Chain, comment: &str) -> String {
     text
 }
 
-/// As nft lists it: one address is no prefix.
+/// Formats a prefix like `nft`, which omits the length for a single address.
 fn prefix(subnet: &IpSubnet) -> String {
     let is_one = subnet.prefix() == Family::of(subnet.network()).width();
     if is_one { subnet.network().to_string() } else { subnet.to_string() }
@@ -240,7 +240,7 @@ mod tests {
     use crate::plan::{Family, NodePlan, sample};
     use crate::ruleset::{Match, Ruleset};
 
-    /// Compares with the golden file; `ORCA_BLESS=1` writes it anew.
+    /// Compares the plan's IPv4 table with a golden file. `ORCA_BLESS=1` regenerates the file.
     fn golden(name: &str, plan: &NodePlan) {
         golden_family(name, Family::V4, plan);
     }
@@ -251,7 +251,7 @@ mod tests {
         golden_text(name, &ruleset.to_text());
     }
 
-    /// Linux 6.1 refuses that, and with it the whole table.
+    /// Asserts that no rule tests membership in a map. Linux 6.1 would reject the whole table.
     fn asks_no_map_for_members(ruleset: &Ruleset) {
         let sets = ruleset.chains.iter().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.matches);
         for asked in sets {
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn a_whole_node_with_ipv6() {
         golden_family("node6.nft", Family::V6, &sample::dual_plan());
-        // What only IPv6 has leaves the other table as it is.
+        // IPv6-only parts of the plan must not affect the IPv4 table.
         let dual = Ruleset::of(Family::V4, &sample::dual_plan()).to_text();
         for line in Ruleset::of(Family::V4, &sample::plan()).to_text().lines() {
             assert!(dual.contains(line), "{line}");
@@ -287,7 +287,7 @@ mod tests {
         assert!(!dual.contains("fd00:"), "{dual}");
     }
 
-    /// Only the lines that say how slots are found: the slots are as ever.
+    /// Checks only the rules that choose a slot, because the slot tables are the same as without affinity.
     #[test]
     fn clients_that_stay_with_a_backend() {
         for family in Family::ALL {
@@ -295,7 +295,7 @@ mod tests {
             let address = if family == Family::V4 { "ip saddr" } else { "ip6 saddr" };
             for map in ["sticky_vips64", "sticky_ports64"] {
                 let found = text.lines().filter(|line| line.contains(&format!("map @{map}"))).collect::<Vec<_>>();
-                // The sample's virtual address is IPv4's.
+                // The fixture's VIP is an IPv4 address.
                 let count = if family == Family::V6 && map == "sticky_vips64" { 0 } else { 2 };
                 assert_eq!(found.len(), count, "{text}");
                 let by_client = format!("jhash {address} mod 64 seed 0x6f726361 map");

@@ -1,4 +1,4 @@
-//! What of a table is about other nodes. Pure.
+//! Rules for traffic to and from other nodes over the WireGuard mesh. Pure.
 
 use model::{NetworkId, Protocol};
 
@@ -8,28 +8,28 @@ use crate::mesh::packet::vxlan::PORT;
 use crate::peers::{inner_subnet, outermost};
 use crate::plan::{Family, NodePlan};
 
-/// Addresses at other nodes, whatever their network.
+/// The set of addresses on other nodes, for all networks.
 const FOREIGN: &str = "remote";
-/// Those of them that were given up with their nodes.
+/// The set of addresses of orphaned tasks on nodes that are down.
 const LOST: &str = "lost";
 const CHAIN: &str = "from_mesh";
 
-/// The way to other nodes.
+/// Builds the sets and rules for traffic over the mesh interface.
 pub(super) struct Way {
     family: Family,
     device: String,
-    /// What is at other nodes, by network; none is empty.
+    /// The prefixes on other nodes, by network. Networks without any are omitted.
     foreign: Vec<(NetworkId, Vec<Vec<Datum>>)>,
     lost: Vec<Vec<Datum>>,
 }
 
-/// Name of the set of a network's addresses at other nodes.
+/// Returns the name of the set of a network's addresses on other nodes.
 pub(super) fn others_set(network: NetworkId) -> String {
     format!("mesh_{network}")
 }
 
 impl Way {
-    /// The one of a plan, if it has one.
+    /// Returns the builder for a plan, or `None` if the plan has no mesh.
     pub(super) fn of(family: Family, plan: &NodePlan, networks: &[Served<'_>]) -> Option<Self> {
         let device = plan.mesh.as_ref()?.mesh.device.clone();
         let routed = networks.iter().filter(|served| served.bridge.is_none()).map(|served| served.network.id);
@@ -48,12 +48,12 @@ impl Way {
         [set(FOREIGN, &[Type::Prefix], all), lost].into_iter().chain(each).collect()
     }
 
-    /// A packet's destination is an address that nobody answers at any more.
+    /// Matches packets addressed to an orphaned task.
     pub(super) fn is_lost(&self) -> Match {
         in_set(&[Field::Destination], LOST)
     }
 
-    /// A packet's destination is an address of that network at another node; `None` if there is none.
+    /// Matches packets to an address of `network` on another node. Returns `None` if the network has no such addresses.
     pub(super) fn at_others(&self, network: NetworkId) -> Option<Match> {
         let has = self.foreign.iter().any(|(id, _)| *id == network);
         has.then(|| in_set(&[Field::Destination], &others_set(network)))
@@ -67,7 +67,8 @@ impl Way {
         Match::FromDevice(self.device.clone())
     }
 
-    /// Only what is at other nodes comes from there. Whose of them it is the tunnel has checked.
+    /// Returns the anti-spoofing rules that accept only remote source addresses on the mesh interface. WireGuard has
+    /// already checked that the address belongs to the sending peer.
     pub(super) fn sources(&self) -> Vec<Rule> {
         let from = || self.comes_from_others();
         let rules = [
@@ -77,7 +78,8 @@ impl Way {
         self.clients().into_iter().chain(rules).collect()
     }
 
-    /// Where the kernel carries the mesh, what is around clients' packets comes from there to this host.
+    /// Returns the rule that accepts VXLAN-encapsulated client packets. With kernel WireGuard, they arrive on the mesh
+    /// interface and are addressed to this host.
     fn clients(&self) -> Option<Rule> {
         let inner = inner_subnet().filter(|_| self.family == Family::V6)?;
         let between = [Field::Source, Field::Destination].map(|field| Match::InPrefix(field, inner));
@@ -87,8 +89,11 @@ impl Way {
         Some(rule("wrapped packets of clients that entered at other nodes", matches, Action::Accept))
     }
 
-    /// What comes to a node's address within the tunnel may carry packets of any client, and is believed if it is from another node's. What
-    /// this host sent there for a container would appear as this node: nothing is sent on, known connection or not.
+    /// Returns the rule that drops all forwarded packets to the nodes' tunnel addresses, even for established
+    /// connections.
+    ///
+    /// A node trusts packets from another node's tunnel address, and they may encapsulate any client's traffic. A
+    /// container's packet would be masqueraded as this node and gain that trust.
     pub(super) fn between_nodes(&self) -> Option<Rule> {
         let inner = inner_subnet().filter(|_| self.family == Family::V6)?;
         let to_a_node = vec![Match::InPrefix(Field::Destination, inner)];
@@ -99,7 +104,7 @@ impl Way {
         rule("containers of other nodes", vec![self.comes_from_others()], Action::Goto(CHAIN.into()))
     }
 
-    /// Containers at other nodes reach those of their network here, and nothing further.
+    /// Returns the chain that lets containers on other nodes reach only local containers on the same network.
     pub(super) fn chain(&self, networks: &[Served<'_>]) -> Chain {
         let of = |id: &NetworkId| networks.iter().find(|served| served.network.id == *id);
         let rules = self.foreign.iter().filter_map(|(id, _)| {
@@ -116,7 +121,7 @@ impl Way {
         Chain { name: CHAIN.into(), hook: None, rules }
     }
 
-    /// To the host itself comes only what it has asked for.
+    /// Returns the input rules for the mesh interface, which accept only replies and encapsulated client packets.
     pub(super) fn to_the_host(&self) -> Vec<Rule> {
         let rules = [
             rule("answers to the host", vec![self.comes_from_others(), Match::Established], Action::Accept),

@@ -1,4 +1,5 @@
-//! A host and an outside machine as network namespaces of this test's own, with containers made by the code under test.
+//! A test topology of private network namespaces: a host, an outside machine, and containers that the code under test
+//! attaches.
 #![allow(clippy::unwrap_used, dead_code)]
 
 use std::collections::BTreeMap;
@@ -13,13 +14,13 @@ use model::{ContainerId, NetworkId, NodeId, Protocol};
 use net::netlink::netns;
 use net::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey, NodePlan, PortPlan, SubnetPlan, VipPlan};
 
-/// The host's address towards the outside, and the outside machine's.
+/// The addresses of the host and of the outside machine on the link between them.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 pub const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 pub const HOST6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 pub const OUTSIDE6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 2);
 
-/// Answers every connection and datagram with "NAME CLIENT-ADDRESS".
+/// A server that replies to every TCP connection and UDP datagram with `NAME CLIENT-ADDRESS`.
 const SERVER: &str = r#"
 import socket, sys, threading
 name, ip, port = sys.argv[1], sys.argv[2], int(sys.argv[3])
@@ -35,7 +36,7 @@ while True:
     c, peer = t.accept(); c.sendall(f'{name} {peer[0]}'.encode()); c.close()
 "#;
 
-/// What a server says to who asks it once.
+/// Sends one TCP or UDP request and returns the server's response.
 fn ask(kind: &str, to: SocketAddr) -> std::io::Result<String> {
     const PATIENCE: Duration = Duration::from_millis(1500);
     let mut answer = [0; 100];
@@ -54,7 +55,7 @@ fn ask(kind: &str, to: SocketAddr) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
 }
 
-/// The name that the programs of these tests have for it.
+/// Returns the name of the Python exception for `error`, which is what the test scripts print.
 fn name(error: &std::io::Error) -> String {
     let name = match error.kind() {
         ErrorKind::ConnectionRefused => "ConnectionRefusedError",
@@ -84,7 +85,7 @@ impl Topology {
             this.ip(name, &format!("addr add {address}/24 dev {device}"));
             this.ip(name, &format!("link set {device} up"));
         }
-        // Linux sends a peer one ICMP error a second (icmp(7)); a quick test asks for more refusals than that.
+        // Linux sends each peer only one ICMP error per second (icmp(7)), but the tests trigger rejections faster.
         let sysctl = this.run("host", "sh", &["-c", "echo 0 > /proc/sys/net/ipv4/icmp_ratelimit"]);
         assert!(sysctl.status.success(), "{}", String::from_utf8_lossy(&sysctl.stderr));
         this
@@ -112,7 +113,7 @@ impl Topology {
     }
 
     pub fn ip(&self, name: &str, arguments: &str) {
-        // The peer's namespace comes as standard input, so that ip(8) needs no name for it.
+        // Pass the peer's namespace as standard input, so that ip(8) does not need a name for it.
         let outside = std::fs::File::open(self.path("outside")).unwrap();
         let output = self.command(name, "ip").args(arguments.split_whitespace()).stdin(outside).output().unwrap();
         assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
@@ -153,7 +154,7 @@ impl Topology {
         self.within(name, || UdpSocket::bind(source).unwrap().send_to(payload, to).unwrap());
     }
 
-    /// Runs code of the crate as on the host.
+    /// Runs `work` in the host's namespace.
     pub fn on_host<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.within("host", work)
     }
@@ -163,7 +164,8 @@ impl Topology {
         self.spawn(name, SERVER, &[name, &address.to_string(), &port.to_string()])
     }
 
-    /// Starts a Python program, which says when it is ready and ends with the topology.
+    /// Starts a Python program, waits until it prints `ready`, and returns its index. The program is killed when the
+    /// topology is dropped.
     pub fn spawn(&self, name: &str, program: &str, arguments: &[&str]) -> usize {
         let mut command = self.command(name, "python3");
         command.args(["-c", program]).args(arguments);
@@ -181,7 +183,7 @@ impl Topology {
         child.wait().unwrap();
     }
 
-    /// Asks once; what came back and how long it took.
+    /// Sends one request from namespace `from`. Returns the response, or the name of the error.
     pub fn ask(&self, from: &str, kind: &str, to: impl Into<IpAddr>, port: u16) -> String {
         self.ask_often(from, kind, to, port, 1).pop().unwrap()
     }
@@ -192,7 +194,7 @@ impl Topology {
         netns::within(&self.path(from), || Ok((0..count).map(answer).collect())).unwrap()
     }
 
-    /// Asks `(FROM, KIND, TO, PORT)` all at once: one that is answered by silence takes its time.
+    /// Sends all `(FROM, KIND, TO, PORT)` requests concurrently, so that their timeouts overlap.
     pub fn ask_all<const N: usize>(&self, asks: [(&str, &str, IpAddr, u16); N]) -> [String; N] {
         std::thread::scope(|scope| {
             let asked = asks.map(|(from, kind, to, port)| scope.spawn(move || self.ask(from, kind, to, port)));
@@ -278,8 +280,10 @@ pub fn vip(backends: &[u8]) -> VipPlan {
     }
 }
 
-/// The same, with IPv6 on networks 1 to 3 (`fd00:N::/64`), a network 4 that has IPv6 alone, with e (9), and f (10) with IPv4
-/// alone on 2. The host and the outside machine have IPv6 too.
+/// Returns the base plan with IPv6 on networks 1 to 3 (`fd00:N::/64`), and enables IPv6 on the host and the outside
+/// machine.
+///
+/// Also adds the IPv6-only network 4 with container e (9), and the IPv4-only container f (10) on network 2.
 pub fn dual_plan(topology: &mut Topology) -> NodePlan {
     for (name, device, address) in [("host", "uplink0", HOST6), ("outside", "eth0", OUTSIDE6)] {
         let on = format!(
@@ -310,7 +314,9 @@ pub fn dual_plan(topology: &mut Topology) -> NodePlan {
     plan
 }
 
-/// Networks 1, 2 and the internal 3. Containers: a (5) and b (6) on 1, b on 3 too, c (7) on 2, d (8) on 3.
+/// Returns the base plan, with networks 1 and 2 and the internal network 3.
+///
+/// Containers a (5) and b (6) are on network 1, c (7) is on network 2, and b and d (8) are on network 3.
 pub fn plan(topology: &mut Topology) -> NodePlan {
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| topology.namespace(name));
     NodePlan {
@@ -339,7 +345,7 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
     }
 }
 
-/// The node's table of a family as nft(8) lists it, its white space evened out.
+/// Returns the `nft list table` output for the node's table of one family, with whitespace normalized.
 pub fn listed(topology: &Topology, word: &str) -> String {
     let output = topology.run("host", "nft", &["list", "table", word, &key().table()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

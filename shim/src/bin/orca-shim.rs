@@ -1,4 +1,4 @@
-//! The shim alone, for its own tests and benchmarks; in production `orca shim` is the same call.
+//! A standalone shim binary for tests and benchmarks. In production, `orca shim` calls the same entry point.
 fn main() -> std::process::ExitCode {
     shim::main(std::env::args_os().skip(1))
 }

@@ -1,7 +1,7 @@
-//! The device filter on cgroup v2, where it is a BPF program attached to the container's cgroup
-//! (bpf(2), BPF_PROG_TYPE_CGROUP_DEVICE). libcontainer loads one only by way of a C library, which Orca does without.
+//! The device filter on cgroup v2: a BPF program attached to the container's cgroup (bpf(2),
+//! `BPF_PROG_TYPE_CGROUP_DEVICE`). libcontainer can only load one through a C library, which Orca does not link.
 //!
-//! [`program`] is pure: rules to instructions. A rule that comes later outdoes those before it, as on v1.
+//! [`program`] is a pure function from rules to instructions. Later rules override earlier ones, as on cgroup v1.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::error::{Result, ShimError};
 
-/// One rule of `linux.resources.devices`. (OCI runtime-spec, "Allowed Device list")
+/// A rule from `linux.resources.devices` (OCI runtime spec, "Allowed Device list").
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Rule {
     allow: bool,
@@ -25,7 +25,7 @@ pub struct Rule {
     access: Option<String>,
 }
 
-/// struct bpf_insn (linux/bpf.h): code, registers (destination in the low half), offset, immediate.
+/// `struct bpf_insn` from `linux/bpf.h`. The destination register is in the low four bits of `registers`.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Instruction {
@@ -35,7 +35,7 @@ struct Instruction {
     immediate: i32,
 }
 
-// Opcodes: class, operation and source. (linux/bpf_common.h, linux/bpf.h)
+// Opcodes, composed of class, operation and source (linux/bpf_common.h, linux/bpf.h).
 const LOAD_WORD: u8 = 0x61; // BPF_LDX | BPF_MEM | BPF_W
 const AND: u8 = 0x54; // BPF_ALU | BPF_AND | BPF_K
 const SHIFT_RIGHT: u8 = 0x74; // BPF_ALU | BPF_RSH | BPF_K
@@ -46,7 +46,7 @@ const SKIP_UNLESS_EQUAL: u8 = 0x55; // BPF_JMP | BPF_JNE | BPF_K
 const SKIP_UNLESS_SAME: u8 = 0x5d; // BPF_JMP | BPF_JNE | BPF_X
 const RETURN: u8 = 0x95; // BPF_JMP | BPF_EXIT
 
-// Where things are kept: r1 holds the context at first and is scratch then.
+// Register assignments. r1 initially holds the context and is then used as scratch.
 const RESULT: u8 = 0;
 const SCRATCH: u8 = 1;
 const KIND: u8 = 2;
@@ -54,7 +54,7 @@ const ACCESS: u8 = 3;
 const MAJOR: u8 = 4;
 const MINOR: u8 = 5;
 
-/// BPF_DEVCG_ACC_MKNOD, _READ and _WRITE together.
+/// `BPF_DEVCG_ACC_MKNOD | BPF_DEVCG_ACC_READ | BPF_DEVCG_ACC_WRITE`.
 const EVERY_ACCESS: i32 = 7;
 
 fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Instruction {
@@ -62,7 +62,7 @@ fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i3
 }
 
 impl Rule {
-    /// BPF_DEVCG_DEV_BLOCK or _CHAR; `None` is both.
+    /// Returns `BPF_DEVCG_DEV_BLOCK` or `BPF_DEVCG_DEV_CHAR`, or `None` if the rule matches both.
     fn kind(&self) -> Result<Option<i32>> {
         match self.kind {
             None | Some('a') => Ok(None),
@@ -95,7 +95,8 @@ impl Rule {
         }
     }
 
-    /// The conditions under which the rule decides, each with its jump still to be aimed past the rule.
+    /// Returns the instructions that test whether this rule matches. The caller must set their jump offsets to skip the
+    /// rule.
     fn conditions(&self) -> Result<Vec<Instruction>> {
         let mut code = Vec::new();
         if let Some(kind) = self.kind()? {
@@ -105,7 +106,7 @@ impl Rule {
         if access != EVERY_ACCESS {
             code.push(instruction(COPY, SCRATCH, ACCESS, 0, 0));
             code.push(instruction(AND, SCRATCH, 0, 0, access));
-            // All that is wanted must be allowed; anything of it that is denied denies it.
+            // An allow rule must cover all requested access bits. A deny rule matches if it covers any of them.
             code.push(match self.allow {
                 true => instruction(SKIP_UNLESS_SAME, SCRATCH, ACCESS, 0, 0),
                 false => instruction(SKIP_IF_EQUAL, SCRATCH, 0, 0, 0),
@@ -120,9 +121,9 @@ impl Rule {
     }
 }
 
-/// The filter: the last rule that concerns an access decides; none denies.
+/// Compiles `rules` to a BPF program. The last matching rule wins, and access is denied if no rule matches.
 fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
-    // struct bpf_cgroup_dev_ctx: access and type in one word, major, minor.
+    // struct bpf_cgroup_dev_ctx: access and type in one 32-bit word, then major and minor.
     let mut code = vec![
         instruction(LOAD_WORD, KIND, SCRATCH, 0, 0),
         instruction(AND, KIND, 0, 0, 0xffff),
@@ -137,7 +138,7 @@ fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
         let length = conditions.len();
         for (index, condition) in conditions.iter_mut().enumerate() {
             if matches!(condition.code, SKIP_IF_EQUAL | SKIP_UNLESS_EQUAL | SKIP_UNLESS_SAME) {
-                // Over the conditions that follow, the verdict and the return.
+                // Jump over the remaining conditions, the verdict and the return.
                 condition.offset = i16::try_from(length - index - 1 + 2).unwrap_or(i16::MAX);
             }
         }
@@ -145,7 +146,7 @@ fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
         code.push(instruction(SET, RESULT, 0, 0, i32::from(rule.allow)));
         code.push(instruction(RETURN, 0, 0, 0, 0));
         if always {
-            // The kernel refuses programs with parts that are never reached.
+            // The kernel rejects programs with unreachable instructions.
             return Ok(code);
         }
     }
@@ -154,10 +155,10 @@ fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
     Ok(code)
 }
 
-/// Filters what the processes in cgroup `dir` may do with devices. Rules that allow everything need no filter.
+/// Attaches a device filter for `rules` to the cgroup `dir`. Does nothing if the rules allow everything.
 ///
 /// # Errors
-/// If a rule makes no sense, or the kernel has no BPF for cgroups.
+/// Fails if a rule is invalid or the kernel does not support cgroup BPF.
 pub fn restrict(dir: &Path, rules: &[Rule]) -> Result<()> {
     let code = program(rules)?;
     let allows_all = [instruction(SET, RESULT, 0, 0, 1), instruction(RETURN, 0, 0, 0, 0)];
@@ -169,7 +170,7 @@ pub fn restrict(dir: &Path, rules: &[Rule]) -> Result<()> {
     attach(&group, &filter).map_err(ShimError::system("attach the device filter"))
 }
 
-/// The first fields of union bpf_attr for BPF_PROG_LOAD; what is left out is zero.
+/// The leading fields of `union bpf_attr` for `BPF_PROG_LOAD`. The kernel treats the omitted fields as zero.
 #[repr(C)]
 struct LoadOrder {
     kind: u32,
@@ -183,7 +184,7 @@ struct LoadOrder {
     flags: u32,
 }
 
-/// Union bpf_attr for BPF_PROG_ATTACH.
+/// `union bpf_attr` for `BPF_PROG_ATTACH`.
 #[repr(C)]
 struct AttachOrder {
     target: u32,
@@ -207,7 +208,7 @@ fn load(code: &[Instruction]) -> std::io::Result<OwnedFd> {
         flags: 0,
     };
     let fd = bpf(BPF_PROG_LOAD, &order)?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -226,7 +227,8 @@ fn attach(group: &File, filter: &OwnedFd) -> std::io::Result<()> {
 
 fn bpf<T>(command: i32, order: &T) -> std::io::Result<i32> {
     let size = size_of::<T>();
-    // SAFETY: bpf(2) reads `size` bytes of the order and what its pointers name, all of which outlives the call.
+    // SAFETY: bpf(2) reads `size` bytes of the attribute struct and the memory that it points to. Both outlive the
+    // call.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(order), size) };
     if result < 0 { Err(std::io::Error::last_os_error()) } else { Ok(i32::try_from(result).unwrap_or(-1)) }
 }
@@ -237,7 +239,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs the program as the kernel would, as far as it uses the machine.
+    /// Interprets the BPF program as the kernel would. Supports only the opcodes that the filter uses.
     fn run(code: &[Instruction], kind: u32, access: u32, major: u32, minor: u32) -> bool {
         let context = [access << 16 | kind, major, minor];
         let mut registers = [0u64; 6];
@@ -291,7 +293,7 @@ mod tests {
         {
             assert!(matches!(program(&[bad]), Err(ShimError::DeviceRule(_))));
         }
-        // Everything is allowed: no filter, whose cgroup need not even be there.
+        // Rules that allow everything need no filter, so the cgroup need not exist.
         assert!(restrict(Path::new("/nonexistent"), &[rule(true, 'a', None, None, "rwm")]).is_ok());
     }
 
@@ -319,7 +321,7 @@ mod tests {
             let expected = rules.iter().rev().find(concerns).is_some_and(|rule| rule.allow);
             let code = program(&rules).unwrap();
             prop_assert_eq!(run(&code, kind, access, major, minor), expected);
-            // All jumps stay inside, and every instruction is reached by falling through or by a jump.
+            // All jumps stay inside the program, and every instruction is reachable.
             let targets: Vec<usize> = code.iter().enumerate()
                 .filter(|(_, i)| i.offset > 0 && i.code != LOAD_WORD)
                 .map(|(at, i)| at + 1 + usize::try_from(i.offset).unwrap()).collect();

@@ -1,4 +1,4 @@
-//! Emptying and removing a container's cgroups in every hierarchy.
+//! Kills the processes in a container's cgroups and removes the cgroups from every hierarchy.
 
 use std::fs;
 use std::io;
@@ -11,11 +11,11 @@ use crate::error::{Result, ShimError};
 const LIMIT: Duration = Duration::from_secs(10);
 
 impl Cgroup {
-    /// Kills every process in it and waits until none is left. `reap` is called between looks, because a zombie child of
-    /// the caller still counts.
+    /// Kills every process in the cgroup and waits until it is empty. `reap` is called between polls, because a zombie
+    /// child of the caller still counts as a member.
     ///
     /// # Errors
-    /// [`ShimError::CgroupBusy`] if some are left after ten seconds.
+    /// Returns [`ShimError::CgroupBusy`] if processes remain after ten seconds.
     pub fn kill(&self, mut reap: impl FnMut()) -> Result<()> {
         let deadline = Instant::now() + LIMIT;
         let mut pause = Duration::from_micros(100);
@@ -32,12 +32,13 @@ impl Cgroup {
             if self.setup == Setup::Unified
                 && let Some(dir) = self.directory("")
             {
-                // Since Linux 5.14; before it the loop does the same, only not at once.
+                // cgroup.kill exists since Linux 5.14. On older kernels the loop has the same effect, but not
+                // atomically.
                 let _ = fs::write(dir.join("cgroup.kill"), "1");
             }
             self.signal(libc::SIGKILL);
             if first {
-                // A frozen v1 process dies only when thawed. Not frozen or not there is fine.
+                // On cgroup v1 a frozen process dies only once it is thawed. A missing freezer is not an error.
                 let _ = self.set_frozen(false);
                 first = false;
             }
@@ -47,10 +48,11 @@ impl Cgroup {
         }
     }
 
-    /// Removes its directories, the nested ones first, in every hierarchy, whatever fails in one of them.
+    /// Removes the cgroup's directories from every hierarchy, children first. A failure in one hierarchy does not stop
+    /// the others.
     ///
     /// # Errors
-    /// The first directory that could not be removed.
+    /// Returns the first error.
     pub fn remove(&self) -> Result<()> {
         let mut result = Ok(());
         for dir in &self.dirs {
@@ -76,7 +78,7 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
                 if Instant::now() > deadline {
                     return Err(error);
                 }
-                // The kernel lets go of an emptied cgroup a moment after its last process.
+                // The kernel releases an empty cgroup shortly after its last process exits.
                 std::thread::sleep(Duration::from_millis(1));
             }
         }

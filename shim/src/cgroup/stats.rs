@@ -1,4 +1,4 @@
-//! Reading a container's use of resources. A file that is missing gives an absent value, never a failure.
+//! Reads a container's resource usage from its cgroups. A missing file yields an absent value, not an error.
 
 use std::fs;
 use std::path::Path;
@@ -7,11 +7,11 @@ use model::shim::Stats;
 
 use super::{Cgroup, Setup};
 
-/// v1 writes a number near `i64::MAX`, rounded to pages, for "no limit".
+/// Threshold for "no limit", which cgroup v1 reports as `i64::MAX` rounded to the page size.
 const V1_UNLIMITED: u64 = 1 << 62;
 
 impl Cgroup {
-    /// What the container uses at `now` (nanoseconds since the epoch).
+    /// Returns the container's resource usage, with the timestamp `now` (nanoseconds since the epoch).
     #[must_use]
     pub fn stats(&self, now: u64) -> Stats {
         let mut stats = match self.setup {
@@ -22,7 +22,7 @@ impl Cgroup {
         stats
     }
 
-    /// How many of its processes the kernel killed for want of memory.
+    /// Returns how many processes in the cgroup the OOM killer has killed.
     #[must_use]
     pub fn oom_kills(&self) -> Option<u64> {
         let dir = self.directory("memory")?;
@@ -36,7 +36,7 @@ impl Cgroup {
         let at = |controller: &str| self.directory(controller).unwrap_or(Path::new("/nonexistent"));
         let (memory, cpu, cpuacct, pids) = (at("memory"), at("cpu"), at("cpuacct"), at("pids"));
         let blkio = fs::read_to_string(at("blkio").join("blkio.throttle.io_service_bytes")).ok();
-        // cpuacct.stat counts in USER_HZ, which is 100 on every architecture that Linux has today.
+        // cpuacct.stat counts in USER_HZ, which is 100 on all current Linux architectures.
         let ticks = |key| keyed(cpuacct, "cpuacct.stat", key).map(|ticks| ticks * 10_000_000);
         Stats {
             memory_usage: number(memory, "memory.usage_in_bytes"),
@@ -78,18 +78,18 @@ fn unified(dir: &Path) -> Stats {
     }
 }
 
-/// A file of one number; `max` is none.
+/// Reads a file that contains a single number. Returns `None` for `max`.
 fn number(dir: &Path, file: &str) -> Option<u64> {
     fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok()
 }
 
-/// The number after `key` in a file of `key value` lines.
+/// Reads the value of `key` from a file of `key value` lines.
 fn keyed(dir: &Path, file: &str, key: &str) -> Option<u64> {
     let text = fs::read_to_string(dir.join(file)).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-/// Sum over devices of lines like `8:0 Read 4096`.
+/// Sums the bytes for `operation` over all devices, from lines like `8:0 Read 4096`.
 fn v1_block_bytes(text: &str, operation: &str) -> u64 {
     text.lines()
         .filter_map(|line| {
@@ -100,7 +100,7 @@ fn v1_block_bytes(text: &str, operation: &str) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// Sum over devices of fields like `rbytes=4096`.
+/// Sums the bytes for `key` over all devices, from fields like `rbytes=4096`.
 fn v2_block_bytes(text: &str, key: &str) -> u64 {
     text.split_ascii_whitespace()
         .filter_map(|field| field.strip_prefix(key)?.parse::<u64>().ok())

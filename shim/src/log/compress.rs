@@ -1,5 +1,5 @@
-//! Compresses a full log file bit by bit, between the shim's other work: it has one thread, and a container's output must not
-//! wait for 20 MB to be compressed.
+//! Compresses a rotated log file incrementally. The shim is single-threaded, and container output must not wait while
+//! 20 MB are compressed.
 
 use std::fs::{self, File, FileTimes};
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
 
-/// Compressed at once.
+/// Bytes compressed per step.
 const STEP: usize = 128 * 1024;
 
-/// A file that is being compressed.
+/// An in-progress gzip compression of a rotated log file.
 pub struct Compressor {
     from: File,
     plain: PathBuf,
@@ -22,7 +22,8 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// Begins to compress `plain` into `packed`; `None` if that can't be done: the plain file stays then, and is read as well.
+    /// Starts compressing `plain` into `packed`. Returns `None` on failure, in which case the uncompressed file stays
+    /// and log readers use it.
     pub fn open(plain: &Path, packed: &Path) -> Option<Self> {
         let from = File::open(plain).ok()?;
         let inode = from.metadata().ok()?.ino();
@@ -30,17 +31,17 @@ impl Compressor {
         partial.push(".tmp");
         let partial = PathBuf::from(partial);
         let into = File::options().write(true).create(true).truncate(true).mode(0o640).open(&partial).ok()?;
-        // By this number a follower that has read the plain file knows the compressed one.
+        // The inode number lets a log follower recognize the compressed copy of a file that it has already read.
         let encoder = GzBuilder::new().comment(format!("inode {inode}")).write(into, Compression::fast());
         Some(Self { from, plain: plain.into(), partial, packed: packed.into(), encoder })
     }
 
-    /// Compresses some more. Returns whether there is more to do.
+    /// Compresses the next chunk. Returns whether there is more to do.
     pub fn advance(&mut self) -> bool {
         match self.step() {
             Ok(more) => more,
             Err(_) => {
-                // A full disk, most likely.
+                // Most likely the disk is full.
                 let _ = fs::remove_file(&self.partial);
                 false
             }
@@ -60,10 +61,10 @@ impl Compressor {
             return Ok(true);
         }
         self.encoder.try_finish()?;
-        // Readers look at it to see whether anything in the file is new enough for them.
+        // Log readers use the modification time to skip files that are too old.
         let times = FileTimes::new().set_modified(self.from.metadata()?.modified()?);
         self.encoder.get_ref().set_times(times)?;
-        // At every moment one of the two is there.
+        // Rename before removing, so that one of the two files always exists.
         fs::rename(&self.partial, &self.packed)?;
         fs::remove_file(&self.plain)?;
         Ok(false)
@@ -72,7 +73,7 @@ impl Compressor {
 
 impl Drop for Compressor {
     fn drop(&mut self) {
-        // There is none any more where all went well.
+        // After a successful compression the temporary file no longer exists.
         let _ = fs::remove_file(&self.partial);
     }
 }

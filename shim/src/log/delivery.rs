@@ -1,5 +1,7 @@
-//! Messages on their way: a bounded queue in front of a [`Link`]. A server that does not take them makes the container wait for
-//! a while only, and with `mode=non-blocking` never; what is dropped is counted.
+//! A bounded send queue in front of a [`Link`] to a log server.
+//!
+//! An unresponsive server blocks the container only for a limited time, and never with `mode=non-blocking`. Dropped
+//! messages are counted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use super::link::{Link, Sent, Target};
 
-/// Bytes that wait before the container has to.
+/// Bytes that may be queued in blocking mode before the container is blocked.
 const PATIENCE_BUFFER: usize = 1 << 20;
-/// How long the container waits for a server that takes nothing.
+/// How long the container is blocked by a log server that accepts no messages.
 const STALL: Duration = Duration::from_secs(5);
-/// How soon a broken connection is made anew.
+/// Delay before reconnecting after a connection error.
 const RETRY: Duration = Duration::from_millis(500);
-/// Sent at once, so that other work gets its turn.
+/// Maximum number of messages sent per call, so that other work is not starved.
 const BURST: usize = 256;
 
-/// The way to one server.
+/// The send queue and connection for one log server.
 pub struct Delivery {
     target: Target,
     link: Option<Link>,
@@ -25,18 +27,19 @@ pub struct Delivery {
     bytes: usize,
     limit: usize,
     waits: bool,
-    /// When the link may be opened again.
+    /// The earliest time of the next connection attempt.
     retry_at: Option<Instant>,
-    /// Since when nothing was taken of what waits.
+    /// The time since which the server has accepted none of the queued messages.
     stalled_since: Option<Instant>,
-    /// Nothing was taken for so long that lines are dropped at once.
+    /// Whether the stall timeout has expired. While set, new messages are dropped immediately.
     is_down: bool,
     dropped: u64,
     complaint: Option<String>,
 }
 
 impl Delivery {
-    /// To `target`. With a `buffer` the container never waits, and what doesn't fit into it is dropped.
+    /// Creates a queue for `target`. With a `buffer` size in bytes, the queue is non-blocking and drops messages that
+    /// do not fit.
     pub fn new(target: Target, buffer: Option<u64>) -> Self {
         let limit = buffer.map_or(PATIENCE_BUFFER, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         Self {
@@ -54,10 +57,10 @@ impl Delivery {
         }
     }
 
-    /// Takes a message.
+    /// Queues `message`, or drops it if the non-blocking buffer is full or the server is down.
     pub fn push(&mut self, message: Vec<u8>) {
         let is_full = !self.waits && !self.queue.is_empty() && self.bytes + message.len() > self.limit;
-        // While it is down one message waits, to see whether it is up again.
+        // While the server is down, one message stays queued to detect when it recovers.
         if is_full || self.is_down && !self.queue.is_empty() {
             self.dropped += 1;
             return;
@@ -66,40 +69,40 @@ impl Delivery {
         self.queue.push_back(message);
     }
 
-    /// Messages dropped so far.
+    /// Returns the number of messages dropped so far.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Whether no more should be given for now.
+    /// Returns whether the caller should stop pushing messages for now.
     pub fn is_full(&self) -> bool {
         self.waits && !self.is_down && self.bytes >= self.limit
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no messages are queued.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// What an operator should know, once.
+    /// Takes the pending warning for the shim's log, if any.
     pub fn complaint(&mut self) -> Option<String> {
         self.complaint.take()
     }
 
-    /// Descriptor and what to poll it for, while it can't be sent to.
+    /// Returns the file descriptor and events to poll, or `None` if there is no connection.
     pub fn interest(&self) -> Option<(RawFd, i16)> {
         let link = self.link.as_ref()?;
         let sends = !self.queue.is_empty() && !link.waits_for_input();
         Some((link.raw(), if sends { libc::POLLIN | libc::POLLOUT } else { libc::POLLIN }))
     }
 
-    /// When [`advance`](Self::advance) has something to do although nothing happens.
+    /// Returns when [`advance`](Self::advance) must be called even if no I/O event occurs.
     pub fn deadline(&self) -> Option<Instant> {
         let stall = self.stalled_since.map(|since| since + STALL);
         self.retry_at.into_iter().chain(stall).min()
     }
 
-    /// Sends what goes.
+    /// Sends as many queued messages as possible without blocking, and reconnects if necessary.
     pub fn advance(&mut self, now: Instant) {
         if self.link.as_ref().is_some_and(Link::is_over) {
             self.link = None;
@@ -126,7 +129,7 @@ impl Delivery {
 
     fn open(&mut self, now: Instant) {
         match Link::open(&self.target) {
-            // That it can be opened proves nothing yet: over TCP the connection may only be under way.
+            // This does not prove that the server is up, because a TCP connection may still be in progress.
             Ok(link) => self.link = Some(link),
             Err(error) => self.note_broken(&error, now),
         }
@@ -230,7 +233,7 @@ mod tests {
         let mut space = nix::cmsg_space!([i32; 1]);
         let message = recvmsg::<()>(socket.as_raw_fd(), &mut [], Some(&mut space), MsgFlags::empty()).unwrap();
         let Some(ControlMessageOwned::ScmRights(files)) = message.cmsgs().unwrap().next() else { panic!("no file") };
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the kernel has just created this descriptor, so it has no other owner.
         unsafe { OwnedFd::from_raw_fd(files[0]) }.into()
     }
 

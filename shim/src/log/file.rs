@@ -1,5 +1,5 @@
-//! The log file: batches of whole lines, rotated, never torn. When the disk is full lines are counted and dropped; the
-//! container goes on.
+//! The rotating log file. Lines are written in batches and never left incomplete. If the disk is full, lines are
+//! dropped and counted, and the container keeps running.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,10 +10,10 @@ use model::shim::LogConfig;
 use super::compress::Compressor;
 use crate::error::{Result, ShimError};
 
-/// Longer than any encoded line (16 KiB of which each byte becomes six, and attributes).
+/// An upper bound on an encoded line: 16 KiB at up to six bytes each once escaped, plus attributes.
 const LONGEST_LINE: u64 = 256 * 1024;
 
-/// A log on disk.
+/// A container's log file, with rotation and compression.
 pub struct LogFile {
     file: Option<File>,
     path: PathBuf,
@@ -26,10 +26,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens the files of `config`.
-    ///
-    /// # Errors
-    /// If the current one can't be opened.
+    /// Opens the log file in `config` for appending.
     pub fn open(config: &LogConfig) -> Result<Self> {
         let (file, size) = open(&config.path).map_err(ShimError::io("open log", &config.path))?;
         let mut log = Self {
@@ -42,18 +39,18 @@ impl LogFile {
             compressor: None,
             lost: 0,
         };
-        // What a predecessor had no time for.
+        // Finish any compression that the previous shim did not complete.
         log.begin_compression();
         Ok(log)
     }
 
-    /// Lines dropped so far.
+    /// Returns the number of lines dropped so far.
     #[must_use]
     pub fn lost(&self) -> u64 {
         self.lost
     }
 
-    /// Writes `batch`, a sequence of whole encoded lines, with as few writes as rotation allows.
+    /// Writes `batch`, a sequence of complete encoded lines, in as few writes as rotation allows.
     pub fn write(&mut self, mut batch: &[u8]) {
         while !batch.is_empty() {
             if self.max_size > 0 && self.size >= self.max_size {
@@ -65,7 +62,7 @@ impl LogFile {
         }
     }
 
-    /// How much of `batch` goes into the current file: all lines that fit, but at least one.
+    /// Returns how many bytes of `batch` to write to the current file: all lines that fit, but at least one.
     fn room(&self, batch: &[u8]) -> usize {
         let room = usize::try_from(self.max_size.saturating_sub(self.size)).unwrap_or(usize::MAX);
         if self.max_size == 0 || batch.len() <= room {
@@ -77,7 +74,7 @@ impl LogFile {
 
     fn write_slice(&mut self, lines: &[u8]) {
         if self.file.is_none() {
-            // After a rotation on a full disk; there may be space again.
+            // The file is closed after a rotation, or could not be created on a full disk. Try to open it again.
             if let Ok((file, size)) = open(&self.path) {
                 (self.file, self.size) = (Some(file), size);
             }
@@ -99,7 +96,7 @@ impl LogFile {
             written
         } else {
             let whole = lines[..written].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-            // Takes back the torn line. If even that fails, the next opening does it.
+            // Truncate the incomplete line. If that fails too, it is removed the next time the file is opened.
             let _ = file.set_len(self.size + whole as u64);
             self.lost += count_lines(&lines[whole..]);
             whole
@@ -108,24 +105,24 @@ impl LogFile {
     }
 
     fn rotate(&mut self) {
-        // One file is compressed at a time, as in Docker.
+        // Only one file is compressed at a time, as in Docker.
         while self.is_compressing() {
             self.compress_some();
         }
         if self.max_files < 2 {
-            // A follower reads on in what it has open; a new file costs it nothing.
+            // A log follower keeps reading the file that it has open, so replacing the file loses nothing.
             if fs::remove_file(&self.path).is_ok() {
                 (self.file, self.size) = (None, 0);
             }
             return;
         }
         for ending in ["", ".gz"] {
-            // Of a greater number of files, that an earlier run may have kept, none is overwritten by a rename.
+            // Remove the oldest file under both names, because a rename would overwrite only one of them.
             let _ = fs::remove_file(numbered(&self.path, self.max_files - 1, ending));
         }
         for number in (1..self.max_files - 1).rev() {
             for ending in ["", ".gz"] {
-                // Fewer files than allowed exist at first, and each has one of the two names.
+                // Errors are expected: not all files exist at first, and each exists under only one of the two names.
                 let _ = fs::rename(numbered(&self.path, number, ending), numbered(&self.path, number + 1, ending));
             }
         }
@@ -141,12 +138,12 @@ impl LogFile {
         }
     }
 
-    /// Whether a full file is being compressed.
+    /// Returns whether a rotated file is being compressed.
     pub fn is_compressing(&self) -> bool {
         self.compressor.is_some()
     }
 
-    /// Compresses some more of it.
+    /// Compresses the next chunk of the rotated file.
     pub fn compress_some(&mut self) {
         if self.compressor.as_mut().is_some_and(|compressor| !compressor.advance()) {
             self.compressor = None;
@@ -154,7 +151,7 @@ impl LogFile {
     }
 }
 
-/// The name of a full file; the newest has the number 1.
+/// Returns the path of a rotated file. The newest has number 1.
 fn numbered(path: &Path, number: u32, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{number}{ending}"));
@@ -165,7 +162,8 @@ fn count_lines(bytes: &[u8]) -> u64 {
     bytes.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-/// Opens a log for appending, without the torn line that a predecessor's death may have left.
+/// Opens a log file for appending and returns it with its size. Truncates an incomplete last line left by a killed
+/// shim.
 fn open(path: &Path) -> io::Result<(File, u64)> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)?;

@@ -1,12 +1,12 @@
-//! Cutting output into lines and writing them as Docker's json-file driver does. Pure.
+//! Splits output into lines and encodes them in the format of Docker's json-file driver. Pure.
 
 use crate::time::write_rfc3339;
 
-/// A line longer than this is kept in pieces of this size, only the last of which ends in a newline (Docker's
-/// `defaultBufSize`).
+/// Maximum line length in bytes (Docker's `defaultBufSize`). Longer lines are split into fragments, and only the last
+/// fragment ends in a newline.
 pub const MAX_LINE: usize = 16 * 1024;
 
-/// Which output a line came from.
+/// The output stream that a line came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
     /// Standard output, or a terminal.
@@ -15,14 +15,15 @@ pub enum Stream {
     Stderr,
 }
 
-/// Cuts one stream into lines; holds at most an unfinished one.
+/// Splits one stream into lines. Buffers at most one incomplete line.
 #[derive(Debug, Default)]
 pub struct Lines {
     partial: Vec<u8>,
 }
 
 impl Lines {
-    /// Takes what was read and hands out the lines that it completes, newline included, and pieces of overlong ones.
+    /// Consumes `bytes` and calls `emit` for each completed line, including its newline, and for each fragment of an
+    /// overlong line.
     pub fn feed(&mut self, bytes: &[u8], mut emit: impl FnMut(&[u8])) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let mut rest = piece;
@@ -33,7 +34,7 @@ impl Lines {
                     emit(&rest[..cut]);
                     rest = &rest[cut..];
                 } else {
-                    // One byte more than goes, to see whether a character is cut.
+                    // Copy one extra byte to detect whether the cut would split a character.
                     self.partial.extend_from_slice(&rest[..=wanted]);
                     rest = &rest[wanted + 1..];
                     let cut = character_boundary(&self.partial, MAX_LINE);
@@ -53,7 +54,7 @@ impl Lines {
         }
     }
 
-    /// Hands out what never got its newline.
+    /// Emits the buffered incomplete line, if any.
     pub fn finish(&mut self, emit: impl FnOnce(&[u8])) {
         if !self.partial.is_empty() {
             emit(&self.partial);
@@ -62,14 +63,14 @@ impl Lines {
     }
 }
 
-/// The greatest cut at or a few bytes below `at` that doesn't split a UTF-8 character.
+/// Returns the largest index at or up to three bytes below `at` that does not split a UTF-8 character.
 fn character_boundary(bytes: &[u8], at: usize) -> usize {
     let continues = |index: &usize| bytes.get(*index).is_some_and(|byte| byte & 0xc0 == 0x80);
     (at.saturating_sub(3)..=at).rev().find(|index| *index > 0 && !continues(index)).unwrap_or(at)
 }
 
-/// Appends one json-file line: `{"log":…,"stream":…,"attrs":…,"time":…}`. Bytes that are no UTF-8 become U+FFFD, as in Docker.
-/// `attrs` is encoded already: `"attrs":{…},`, or empty.
+/// Appends one json-file line: `{"log":…,"stream":…,"attrs":…,"time":…}`. Invalid UTF-8 becomes U+FFFD, as in Docker.
+/// `attrs` must be empty or already encoded as `"attrs":{…},`.
 pub fn write_line(line: &[u8], stream: Stream, attrs: &[u8], time: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"log\":\"");
     for chunk in line.utf8_chunks() {

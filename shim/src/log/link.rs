@@ -1,4 +1,4 @@
-//! The socket to where lines are sent. It never blocks, and is made anew when it breaks.
+//! A non-blocking connection to a log server. The send queue reopens it after an error.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -18,37 +18,37 @@ use rustix::net::{
 
 use super::tls::Tls;
 
-/// Where a link leads.
+/// The address of a log server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The journal's socket: what is too long for a datagram goes in a sealed memory file.
+    /// The journald socket. Entries too large for a datagram are sent in a sealed memfd.
     Journal(PathBuf),
-    /// A syslog server, and whom to trust there.
+    /// A syslog server, with its TLS options.
     Syslog(SyslogAddress, Option<SyslogTls>),
 }
 
-/// An open socket.
+/// An open socket to a log server.
 pub struct Link {
     socket: OwnedFd,
     is_stream: bool,
     is_journal: bool,
     is_udp: bool,
     tls: Option<Box<Tls>>,
-    /// Of the message at the front, so much was sent.
+    /// Bytes of the current message that have already been sent.
     sent: usize,
 }
 
-/// What came of an attempt to send.
+/// The result of an attempt to send a message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// All of it.
+    /// The entire message was sent.
     Whole,
-    /// The rest must wait until the socket is ready.
+    /// The rest of the message must be sent once the socket is ready.
     Later,
 }
 
 impl Link {
-    /// Opens a socket and connects it; a connection over TCP may still be under way.
+    /// Opens a socket and connects it to `target`. A TCP connection may still be in progress on return.
     pub fn open(target: &Target) -> io::Result<Self> {
         let (socket, is_stream) = match target {
             Target::Journal(path) => (open_unix(path, SocketType::DGRAM)?, false),
@@ -71,12 +71,12 @@ impl Link {
         Ok(Self { socket, is_stream, is_journal, is_udp, tls, sent: 0 })
     }
 
-    /// For poll.
+    /// Returns the socket's file descriptor, for polling.
     pub fn raw(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
-    /// Sends a message, or what is left of it.
+    /// Sends `message`, or its unsent remainder.
     pub fn send(&mut self, message: &[u8]) -> io::Result<Sent> {
         if let Some(tls) = &mut self.tls {
             let sent = tls.send(&self.socket, message);
@@ -93,9 +93,9 @@ impl Link {
                     return Ok(Sent::Whole);
                 }
                 Err(Errno::INTR) => {}
-                // Said of an earlier datagram; whether this one arrives nobody will know either.
+                // This error refers to an earlier datagram, so retry. UDP gives no delivery guarantee anyway.
                 Err(Errno::CONNREFUSED) if self.is_udp => {}
-                // A connection that is still being made says NOTCONN on some sockets.
+                // Some sockets return ENOTCONN while the connection is still in progress.
                 Err(Errno::AGAIN | Errno::NOBUFS) => return Ok(Sent::Later),
                 Err(Errno::NOTCONN) if self.is_stream && self.error().is_none() => return Ok(Sent::Later),
                 Err(Errno::MSGSIZE | Errno::TOOBIG) if self.is_journal => return self.send_file(message),
@@ -104,17 +104,17 @@ impl Link {
         }
     }
 
-    /// Why a connection could not be made.
+    /// Returns the pending socket error, such as the reason for a failed connect.
     fn error(&self) -> Option<io::Error> {
         sockopt::socket_error(&self.socket).ok()?.err().map(Into::into)
     }
 
-    /// Whether it has to hear something before it can be sent to.
+    /// Returns whether the TLS handshake needs data from the server before anything can be sent.
     pub fn waits_for_input(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.waits_for_input())
     }
 
-    /// Takes in what the other side says of its own accord.
+    /// Reads and discards unsolicited TLS data from the server.
     pub fn listen(&mut self) -> io::Result<()> {
         match &mut self.tls {
             Some(tls) => tls.listen(&self.socket),
@@ -122,7 +122,7 @@ impl Link {
         }
     }
 
-    /// Whether the other side has gone, which a stream only tells when it is read from.
+    /// Returns whether the server has closed a plain stream connection, which can only be detected by reading.
     pub fn is_over(&self) -> bool {
         if !self.is_stream || self.tls.is_some() {
             return false;
@@ -135,7 +135,7 @@ impl Link {
         }
     }
 
-    /// Sends the message as a sealed memory file (systemd, "Native Journal Protocol").
+    /// Sends `message` in a sealed memfd (systemd, "Native Journal Protocol").
     fn send_file(&mut self, message: &[u8]) -> io::Result<Sent> {
         let file = memfd_create("orca-log", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         let mut file = File::from(file);

@@ -1,4 +1,4 @@
-//! One line of output as a message to the journal or to a syslog server. Pure.
+//! Encodes a line of container output as a journald or syslog message. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,31 +8,30 @@ use model::{SyslogAddress, SyslogFormat};
 use super::Stream;
 use crate::time::{Civil, civil, write_rfc3339};
 
-/// A line, or a piece of one that was too long.
+/// A log line, or a fragment of an overlong line.
 #[derive(Debug, Clone, Copy)]
 pub struct Message<'a> {
-    /// Without its newline.
+    /// The line without its trailing newline.
     pub text: &'a [u8],
-    /// Where it came from.
     pub stream: Stream,
     /// Nanoseconds since the epoch.
     pub time: u64,
-    /// Of which line it is a piece.
+    /// Set if this message is a fragment of a longer line.
     pub piece: Option<Piece>,
 }
 
-/// A piece of a line.
+/// The position of a fragment within an overlong line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Piece {
-    /// The same for all pieces of a line, different for each line.
+    /// An ID that is shared by all fragments of one line and differs between lines.
     pub line: u64,
-    /// From 1.
+    /// The fragment's position in the line, starting at 1.
     pub ordinal: u32,
-    /// Whether the line ends with it.
+    /// Whether this is the last fragment of the line.
     pub is_last: bool,
 }
 
-/// sd-daemon(3): informational and error.
+/// Returns the syslog severity: informational for stdout and error for stderr (sd-daemon(3)).
 fn severity(stream: Stream) -> u8 {
     match stream {
         Stream::Stdout => 6,
@@ -40,7 +39,7 @@ fn severity(stream: Stream) -> u8 {
     }
 }
 
-/// A journal entry in the native protocol (systemd, "Native Journal Protocol").
+/// Encodes `message` as a journal entry (systemd, "Native Journal Protocol").
 pub fn journal(message: &Message<'_>, fields: &BTreeMap<String, String>) -> Vec<u8> {
     let mut out = Vec::with_capacity(message.text.len() + 512);
     field("MESSAGE", message.text, &mut out);
@@ -74,7 +73,7 @@ fn field(name: &str, value: &[u8], out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// A syslog message; on a stream it ends with a newline.
+/// Encodes `message` for syslog, with the framing that the transport requires.
 pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     let SyslogConfig { address, facility, format, tag, hostname, tls: _ } = config;
     let priority = u32::from(*facility) * 8 + u32::from(severity(message.stream));
@@ -97,7 +96,7 @@ pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     out.extend_from_slice(message.text);
     let is_new = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
     match address {
-        // RFC 5425 counts instead of ending lines, as Docker does in this case alone.
+        // RFC 5425 uses a length prefix instead of a trailing newline. Docker does so only in this case.
         SyslogAddress::Tls(_) if is_new => {
             let count = format!("{} ", out.len());
             out.splice(0..0, count.into_bytes());
@@ -108,7 +107,7 @@ pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     out
 }
 
-/// RFC 3164's time: `Jan  2 15:04:05`.
+/// Formats `time` as an RFC 3164 timestamp, such as `Jan  2 15:04:05`.
 fn stamp(time: &Civil) -> String {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let month = usize::try_from(time.month).ok().and_then(|month| MONTHS.get(month.checked_sub(1)?));

@@ -1,4 +1,4 @@
-//! TLS on the way to a syslog server, over a socket that never blocks.
+//! A TLS client for syslog over a non-blocking socket.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,21 +19,21 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStor
 
 use super::link::Sent;
 
-/// How long a server may take to read the last of it.
+/// How long to wait on close for the server to read the remaining data.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Largest file of certificates or of a key.
+/// Maximum size in bytes of a certificate or key file.
 const FILE_MAX: u64 = 1 << 20;
 
-/// A connection, the handshake included.
+/// A TLS client connection, whose handshake may still be in progress.
 pub struct Tls {
     connection: ClientConnection,
-    /// The message at the front is within the connection.
+    /// Whether the current message has already been passed to rustls.
     taken: bool,
 }
 
 impl Tls {
-    /// Reads the files that are named, and begins.
+    /// Loads the certificate and key files in `options` and creates a client connection.
     pub fn new(options: &SyslogTls) -> io::Result<Self> {
         let name = ServerName::try_from(options.server_name.clone()).map_err(invalid)?;
         let mut connection = ClientConnection::new(Arc::new(config(options)?), name).map_err(invalid)?;
@@ -41,12 +41,12 @@ impl Tls {
         Ok(Self { connection, taken: false })
     }
 
-    /// Whether it waits for the server's word, not for room to send.
+    /// Returns whether the handshake is waiting for data from the server rather than for the socket to become writable.
     pub fn waits_for_input(&self) -> bool {
         self.connection.is_handshaking() && !self.connection.wants_write()
     }
 
-    /// Sends a message, or what is left of it.
+    /// Sends `message`, or its unsent remainder. Completes the handshake first.
     pub fn send(&mut self, socket: &OwnedFd, message: &[u8]) -> io::Result<Sent> {
         while self.connection.is_handshaking() {
             if !self.flush(socket)? || !self.receive(socket)? {
@@ -64,21 +64,22 @@ impl Tls {
         Ok(Sent::Whole)
     }
 
-    /// Takes in what the server says after the handshake; an error if it has gone.
+    /// Reads and discards data that the server sends after the handshake. Fails if the server has closed the
+    /// connection.
     pub fn listen(&mut self, socket: &OwnedFd) -> io::Result<()> {
         while !self.connection.is_handshaking() && self.receive(socket)? {
-            // Syslog has no answers: what comes is of no use.
+            // Syslog has no responses, so discard the data.
             let mut rest = [0; 256];
             while self.connection.reader().read(&mut rest).is_ok_and(|count| count > 0) {}
         }
         Ok(())
     }
 
-    /// Says that no more comes, and waits a while for the server to have read it: a socket that is closed with something unread
-    /// resets the connection, and what the server has not read yet is lost.
+    /// Sends `close_notify` and waits briefly for the server to close its side. Closing a socket with unread data
+    /// resets the connection, and the server would lose the messages that it has not read yet.
     pub fn close(&mut self, socket: &OwnedFd) {
         self.connection.send_close_notify();
-        // The server may be gone.
+        // The server may already have disconnected.
         let _ = self.flush(socket);
         let _ = shutdown(socket, Shutdown::Write);
         let deadline = Instant::now() + FAREWELL;
@@ -100,7 +101,7 @@ impl Tls {
         }
     }
 
-    /// Whether all could be sent that waits.
+    /// Writes buffered TLS data. Returns whether all of it was sent.
     fn flush(&mut self, socket: &OwnedFd) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut Socket(socket)) {
@@ -113,7 +114,7 @@ impl Tls {
         Ok(true)
     }
 
-    /// Whether something came.
+    /// Reads TLS data from the socket. Returns whether any was available.
     fn receive(&mut self, socket: &OwnedFd) -> io::Result<bool> {
         match self.connection.read_tls(&mut Socket(socket)) {
             Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")),
@@ -122,7 +123,7 @@ impl Tls {
             Err(error) => return Err(error),
         }
         if let Err(error) = self.connection.process_new_packets() {
-            // The server is told why.
+            // Send the TLS alert to the server.
             let _ = self.flush(socket);
             return Err(invalid(error));
         }
@@ -130,7 +131,8 @@ impl Tls {
     }
 }
 
-/// A socket as rustls takes it. One whose connection is under way is not ready.
+/// Adapts a socket to the `Read` and `Write` traits for rustls. Reports `WouldBlock` while the socket is still
+/// connecting.
 struct Socket<'s>(&'s OwnedFd);
 
 fn later(error: Errno) -> io::Error {
@@ -167,7 +169,7 @@ fn config(options: &SyslogTls) -> io::Result<ClientConfig> {
         let mut roots = RootCertStore::empty();
         match &options.ca {
             Some(path) => roots.add_parsable_certificates(certificates(path)?),
-            // Certificates that can't be read are the system's matter; without any no server is trusted.
+            // Unreadable system certificates are skipped. If none can be loaded, no server is trusted.
             None => roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
         };
         builder.with_root_certificates(roots)
@@ -201,7 +203,7 @@ fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     }
 }
 
-/// Takes every certificate, as `syslog-tls-skip-verify` asks.
+/// A verifier that accepts any server certificate, for `syslog-tls-skip-verify`.
 #[derive(Debug)]
 struct Unverified(Arc<CryptoProvider>);
 

@@ -1,4 +1,5 @@
-//! Finding and executing a command inside the container, and telling "not found" from "not executable" as Docker does.
+//! Looks up and executes a command inside the container. Distinguishes "not found" from "not executable", as Docker
+//! does.
 
 use std::ffi::CString;
 use std::os::fd::RawFd;
@@ -14,7 +15,7 @@ use crate::report;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Where a process's command is, by its `PATH`.
+/// Returns the path of the command of `process`, searching its `PATH` if necessary.
 pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
     let args = process.args().as_deref().unwrap_or(&[]);
     let Some(name) = args.first().filter(|name| !name.is_empty()) else {
@@ -57,7 +58,8 @@ fn executable(path: &Path) -> Result<(), (ErrorClass, String)> {
     Ok(())
 }
 
-/// Executes the process's command with its environment; returns only if that failed, having reported it.
+/// Executes the command of `process` with its environment. Returns only on failure, after reporting the error on the
+/// pipe `report`.
 pub fn execute(process: &Process, report: RawFd) -> ErrorClass {
     set_environment(process.env().as_deref().unwrap_or_default());
     let (class, message) = match find(process) {
@@ -81,7 +83,7 @@ fn replace(path: &Path, args: &[String]) -> Errno {
     ) else {
         return Errno::EINVAL;
     };
-    // The shim blocks signals; a command must start with none blocked.
+    // The shim blocks signals, but the command must start with an empty signal mask.
     if let Err(errno) = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None) {
         return errno;
     }
@@ -91,7 +93,8 @@ fn replace(path: &Path, args: &[String]) -> Errno {
     }
 }
 
-/// The variables of `entries` in their order, a later value of a name in place of the earlier; `HOME` is added if they lack it.
+/// Parses the `NAME=value` pairs in `entries`, preserving their order. A later value overrides an earlier one. Adds
+/// `HOME=/` if `HOME` is unset or empty.
 pub fn environment(entries: &[String]) -> Vec<(&str, &str)> {
     let mut wanted: Vec<(&str, &str)> = Vec::with_capacity(entries.len() + 1);
     let usable = |(name, value): &(&str, &str)| !name.is_empty() && !name.contains('\0') && !value.contains('\0');
@@ -108,10 +111,10 @@ pub fn environment(entries: &[String]) -> Vec<(&str, &str)> {
     wanted
 }
 
-/// Replaces this process's environment by `entries`; `HOME` is added if they lack it.
-#[allow(clippy::disallowed_methods)] // a shim has one thread
+/// Replaces this process's environment with `entries`. Adds `HOME` if it is missing.
+#[allow(clippy::disallowed_methods)] // the shim is single-threaded
 fn set_environment(entries: &[String]) {
-    // SAFETY: this process is a fork with one thread, so nobody reads the environment meanwhile.
+    // SAFETY: this process is a single-threaded fork, so no other thread can read the environment.
     unsafe {
         libc::clearenv();
         for (name, value) in environment(entries) {

@@ -1,6 +1,7 @@
-//! Turns a privileged process inside a container's namespaces into one that may touch the image's paths and programs.
+//! Drops the privileges of a process inside a container's namespaces, so that it can safely access the image's paths
+//! and binaries.
 //!
-//! The first process and every exec go through [`confine`], so there is one order of steps to get right (ADR 44).
+//! The init process and every exec use [`confine`], so the order of the steps is defined in one place (ADR 44).
 
 use std::os::fd::RawFd;
 
@@ -13,7 +14,7 @@ use oci_spec::runtime::{LinuxSeccomp, Process};
 
 use super::descriptors::close_all_except;
 
-/// Why a process will not execute its command, as it is written to the report pipe.
+/// The reason why a process cannot execute its command, as written to the error pipe.
 pub type LaunchError = (ErrorClass, String);
 
 /// Closes the host's descriptors, enters the working directory, and applies the user, capabilities, SELinux label and
@@ -23,7 +24,7 @@ pub type LaunchError = (ErrorClass, String);
 /// Returns the step that failed. The process must then exit.
 ///
 /// # Safety
-/// The same as for [`close_all_except`].
+/// The requirements of [`close_all_except`] apply.
 pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[RawFd]) -> Result<(), LaunchError> {
     if let Some(label) = process.selinux_label() {
         crate::selinux::set_exec_label(label).map_err(|error| failed(&format!("set SELinux label {label}"), &error))?;
@@ -37,14 +38,16 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
     if let Some(umask) = user.umask() {
         nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(umask));
     }
-    // Root may enter directories that the user cannot, and the other way round on network file systems.
+    // Try as root first and as the user later. Root can enter directories that the user cannot, and on network file
+    // systems the reverse can be true.
     let entered = chdir(cwd);
     let groups: Vec<Gid> = user.additional_gids().iter().flatten().map(|gid| Gid::from_raw(*gid)).collect();
     set_identity(&groups, Uid::from_raw(user.uid()), Gid::from_raw(user.gid()))
         .map_err(|errno| failed("set user and groups", &errno))?;
     let syscall = create_syscall();
     capabilities::reset_effective(syscall.as_ref()).map_err(|error| failed("reset capabilities", &error))?;
-    // Without no_new_privs a filter can be loaded only before capabilities are dropped; with it, as late as possible.
+    // Without no_new_privs, the filter must be loaded before capabilities are dropped. With it, load the filter as late
+    // as possible.
     let (early, late) = if process.no_new_privileges() == Some(true) { (None, filter) } else { (filter, None) };
     load_filter(early)?;
     if let Some(caps) = process.capabilities() {
@@ -53,15 +56,18 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
     if entered.is_err() {
         chdir(cwd).map_err(|errno| bad_cwd(errno.desc()))?;
     }
-    // In a shared PID namespace, /proc/PID/root and /proc/PID/cwd of other processes still lead out.
+    // In a shared PID namespace, /proc/PID/root and /proc/PID/cwd of other processes can still point outside the
+    // rootfs.
     if !cwd_is_inside_root().map_err(|errno| bad_cwd(errno.desc()))? {
         return Err(bad_cwd("it is outside the container's root file system"));
     }
     load_filter(late)
 }
 
-/// Asks the kernel, which prefixes a directory outside the root with "(unreachable)". glibc's getcwd(3) hides that answer
-/// and computes a path by walking `..`, which can succeed.
+/// Returns whether the working directory is inside the root directory.
+///
+/// Uses the raw system call, which prefixes a directory outside the root with "(unreachable)". glibc's getcwd(3) hides
+/// that result and computes a path by walking `..`, which can succeed.
 fn cwd_is_inside_root() -> nix::Result<bool> {
     let mut path = [0u8; libc::PATH_MAX as usize];
     // SAFETY: getcwd(2) writes at most `path.len()` bytes to `path`.
@@ -74,21 +80,23 @@ fn load_filter(filter: Option<&LinuxSeccomp>) -> Result<(), LaunchError> {
     seccomp::initialize_seccomp(filter).map(drop).map_err(|error| failed("load the seccomp filter", &error))
 }
 
-/// Changes user and groups but keeps the permitted capabilities, from which the container's are chosen afterwards.
+/// Changes the user and groups but keeps the permitted capabilities, which the caller then reduces to the container's
+/// set.
 ///
 /// # Errors
-/// Fails if an id is not mapped in the user namespace, or there are too many groups.
+/// Fails if an ID is not mapped in the user namespace, or there are too many groups.
 pub fn set_identity(groups: &[Gid], uid: Uid, gid: Gid) -> nix::Result<()> {
     nix::unistd::setgroups(groups)?;
     nix::sys::prctl::set_keepcaps(true)?;
     nix::unistd::setresgid(gid, gid, gid)?;
     nix::unistd::setresuid(uid, uid, uid)?;
-    // Changing ids resets the flag to fs.suid_dumpable. The container must not trace this process (CVE-2016-9962).
+    // Changing IDs resets the dumpable flag to fs.suid_dumpable. The container must not trace this process
+    // (CVE-2016-9962).
     nix::sys::prctl::set_dumpable(false)?;
     nix::sys::prctl::set_keepcaps(false)
 }
 
-/// Describes a failed step; `action` is an infinitive.
+/// Builds the error for a failed step. `action` is a verb phrase that follows "cannot".
 pub fn failed(action: &str, error: &dyn std::fmt::Display) -> LaunchError {
     (ErrorClass::Runtime, format!("cannot {action}: {error}"))
 }

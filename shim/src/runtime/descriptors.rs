@@ -1,13 +1,14 @@
 //! Closes the host's file descriptors in a process that has entered a container.
 //!
-//! Close-on-exec is not enough: until execve(2), `/proc/self/fd/N` leads to whatever N refers to (CVE-2024-21626).
+//! Close-on-exec is not enough: until execve(2), `/proc/self/fd/N` gives access to whatever N refers to
+//! (CVE-2024-21626).
 
 use std::io;
 use std::os::fd::RawFd;
 
 use crate::error::{Result, ShimError};
 
-/// More descriptors than libcontainer opens to create a container.
+/// An upper bound on the descriptors that libcontainer opens to create a container.
 const LIBCONTAINER_DESCRIPTORS: RawFd = 64;
 
 /// The descriptors that the shim has open before it calls libcontainer.
@@ -28,7 +29,8 @@ impl ShimDescriptors {
         Ok(Self { sockets: open.into_iter().filter(|fd| is_socket(*fd)).collect(), highest })
     }
 
-    /// Returns the sockets opened since the listing, on which libcontainer waits for the start of the container.
+    /// Returns the sockets opened since [`list`](Self::list) was called. libcontainer uses them to wait for the
+    /// container's start.
     pub fn new_sockets(&self) -> impl Iterator<Item = RawFd> {
         (3..self.highest + LIBCONTAINER_DESCRIPTORS).filter(|fd| !self.sockets.contains(fd) && is_socket(*fd))
     }
@@ -45,7 +47,7 @@ fn is_socket(fd: RawFd) -> bool {
 /// Closes every descriptor except the standard streams and `keep`.
 ///
 /// # Errors
-/// Fails if the kernel refuses close_range(2).
+/// Fails if close_range(2) fails.
 ///
 /// # Safety
 /// The caller must be a forked child that ends in execve(2) or _exit(2) without using any other descriptor it owns.
@@ -54,7 +56,7 @@ pub unsafe fn close_all_except(keep: &[RawFd]) -> io::Result<()> {
     ends.sort_unstable();
     let mut first = 3;
     for end in ends {
-        // SAFETY: close_range(2) takes no pointers, and the caller gives up these descriptors.
+        // SAFETY: close_range(2) takes no pointers, and the caller no longer uses these descriptors.
         if first < end && unsafe { libc::syscall(libc::SYS_close_range, first, end - 1, 0u32) } < 0 {
             return Err(io::Error::last_os_error());
         }

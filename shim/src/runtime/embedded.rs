@@ -1,4 +1,4 @@
-//! libcontainer behind the [`Runtime`] seam.
+//! The built-in [`Runtime`], implemented with libcontainer.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
@@ -28,24 +28,24 @@ use crate::terminal;
 
 const CONSOLE_LIMIT: Duration = Duration::from_secs(5);
 
-/// One container made by libcontainer.
+/// A container managed by libcontainer.
 pub struct Embedded {
     id: String,
-    /// Holds `config.json` as libcontainer shall see it.
+    /// The directory that contains the adjusted `config.json` for libcontainer.
     config_dir: PathBuf,
     state_dir: PathBuf,
     cgroup: PathBuf,
-    /// Taken when the container is created.
+    /// Consumed when the container is created.
     first: Option<FirstProcess>,
     template: ExecTemplate,
     container: Option<Container>,
-    /// The hooks that run once it has started.
+    /// The OCI `poststart` hooks, which the shim runs instead of libcontainer.
     poststart: Vec<Hook>,
 }
 
 impl Embedded {
-    /// Creates a runtime for the container of `spec`. `config_dir` holds the configuration that `first` was taken from;
-    /// `state_dir` is libcontainer's.
+    /// Creates a runtime for the container in `spec`. `config_dir` contains the configuration that `first` was taken
+    /// from. `state_dir` is libcontainer's state directory.
     #[must_use]
     pub fn new(
         spec: &ShimSpec,
@@ -71,7 +71,7 @@ impl Embedded {
         pid.map(|pid| pid.as_raw()).ok_or(ShimError::WrongState { action: "exec", state: "stopped" })
     }
 
-    /// Runs the hooks of a container that is over. That one fails changes nothing for it.
+    /// Runs the `poststop` hooks of a container that has exited. A failing hook has no effect on the result.
     fn run_poststop(&mut self) {
         let Some(mut container) = self.container.take() else { return };
         let Ok(spec) = Spec::load(self.config_dir.join("config.json")) else { return };
@@ -80,7 +80,7 @@ impl Embedded {
         run_each(hooks.unwrap_or_default(), &container.state);
     }
 
-    /// Takes the hooks that run after the start from libcontainer, which would leave out those behind one that fails.
+    /// Takes the `poststart` hooks away from libcontainer, which would skip the remaining hooks after one fails.
     fn take_poststart(&mut self, container: &Container) -> std::result::Result<(), LibcontainerError> {
         let mut config = YoukiConfig::load(&container.root)?;
         if let Some(hooks) = &mut config.hooks {
@@ -134,7 +134,7 @@ impl Runtime for Embedded {
         report::capture_causes(write.as_raw_fd());
         let own_score = oom_score_adj();
         let built = self.build(io, &write);
-        // libcontainer sets the container's score in the calling process.
+        // libcontainer writes the container's oom_score_adj to the calling process, so restore the shim's value.
         if oom_score_adj() != own_score {
             set_oom_score_adj(own_score);
         }
@@ -146,7 +146,7 @@ impl Runtime for Embedded {
                 Ok(Launched { pid: self.init()?, terminal, outcome })
             }
             Err(error) => {
-                // The failed process may still hold the pipe; what it had to say is in it by now.
+                // The failed process may still hold the pipe open, but it has already written its error.
                 outcome.poll();
                 Err(match outcome.judge() {
                     Some((ErrorClass::Runtime, cause)) if error.to_string().contains(&cause) => {
@@ -190,7 +190,7 @@ impl Runtime for Embedded {
         let (pid, console) = join.spawn(io)?;
         drop(write);
         let terminal = match console {
-            // None comes if the process failed before; the outcome says why.
+            // No master arrives if the process failed earlier. The error pipe reports why.
             Some(socket) if terminal_wanted => terminal::receive_master(&socket, CONSOLE_LIMIT).ok(),
             _ => None,
         };
@@ -208,7 +208,7 @@ impl Runtime for Embedded {
     }
 }
 
-/// Runs hooks that change nothing for the container any more: when one fails the others run all the same.
+/// Runs each hook in turn. A failure is logged and does not stop the remaining hooks.
 fn run_each(hooks: Vec<Hook>, state: &State) {
     for hook in hooks {
         let path = hook.path().clone();
@@ -218,7 +218,7 @@ fn run_each(hooks: Vec<Hook>, state: &State) {
     }
 }
 
-/// A container's user as the host numbers it.
+/// Maps the container UID `uid` to the host UID.
 fn host_uid(spec: &Spec, uid: u32) -> Option<u32> {
     let ranges = spec.linux().as_ref().and_then(|linux| linux.uid_mappings().as_ref());
     let range = |range: &LinuxIdMapping| IdRange {
@@ -244,7 +244,7 @@ fn flag(kind: LinuxNamespaceType) -> CloneFlags {
         LinuxNamespaceType::User => CloneFlags::CLONE_NEWUSER,
         LinuxNamespaceType::Pid => CloneFlags::CLONE_NEWPID,
         LinuxNamespaceType::Network => CloneFlags::CLONE_NEWNET,
-        // nix has no name for it. (CLONE_NEWTIME of linux/sched.h)
+        // CLONE_NEWTIME from linux/sched.h, which nix does not define.
         LinuxNamespaceType::Time => CloneFlags::from_bits_retain(0x80),
     }
 }

@@ -1,7 +1,7 @@
-//! A runtime that is a program of its own, behind the [`Runtime`] seam: runc, crun, or whatever else has the OCI command
-//! line (create, start, exec, delete).
+//! A [`Runtime`] that invokes an external binary with the OCI command-line interface (`create`, `start`, `exec`,
+//! `delete`), such as runc or crun.
 //!
-//! The program ends after each step; what it made is adopted by the shim, which is a subreaper.
+//! The binary exits after each command. The shim is a subreaper and adopts the processes that the binary created.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -24,28 +24,29 @@ use crate::rootfs::{Rootfs, is_within};
 use crate::terminal::ConsoleListener;
 
 const CONSOLE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a step may take, hooks included.
+/// Timeout for one runtime command, including hooks.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
-/// How much of its complaints is read.
+/// Maximum number of bytes read from the end of the runtime's log.
 const COMPLAINT_MAX: u64 = 16 << 10;
 
-/// One container made by a program.
+/// A container managed by an external runtime binary.
 pub struct External {
     program: PathBuf,
     id: String,
-    /// Holds `config.json`.
+    /// The directory that contains `config.json`.
     config_dir: PathBuf,
     state_dir: PathBuf,
     template: ExecTemplate,
     init: Option<i32>,
     execs: u64,
     limit: Duration,
-    /// Open until the first process was told to execute its command, whose success nobody else tells.
+    /// The write end of the error pipe. External runtimes do not use the pipe, so the shim closes it after a successful
+    /// `start`.
     report: Option<OwnedFd>,
 }
 
 impl External {
-    /// A runtime for container `id` that is `program`; `state_dir` is for its state and for sockets.
+    /// Creates a runtime that runs `program` for the container `id`. `state_dir` holds the runtime's state and sockets.
     #[must_use]
     pub fn new(program: &Path, id: &str, config_dir: &Path, state_dir: &Path, template: ExecTemplate) -> Self {
         Self {
@@ -61,7 +62,8 @@ impl External {
         }
     }
 
-    /// The program with what each step needs. Its own output goes to a file, as the container's may not mix with it.
+    /// Builds a runtime command with the common arguments. The runtime logs to a file, so that its output does not mix
+    /// with the container's.
     fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.config_dir).arg("--root").arg(self.state_dir.join("runtime"));
@@ -72,9 +74,9 @@ impl External {
 
     fn run(&self, action: &'static str, mut command: Command) -> Result<()> {
         let log = self.state_dir.join("runtime.log");
-        // A step's complaint must not be taken for the next one's.
+        // Remove the old log, so that an error from the previous command is not attributed to this one.
         let _ = std::fs::remove_file(&log);
-        // A group of its own, so that it can be ended with what it has begun.
+        // Use a new process group, so that the runtime can be killed together with its children.
         let mut child = command.process_group(0).spawn().map_err(ShimError::io("run", &self.program))?;
         let Some(status) = ended_within(&mut child, self.limit)? else {
             let message = format!(
@@ -87,12 +89,12 @@ impl External {
         if status.success() {
             return Ok(());
         }
-        // What it says last is why.
+        // The last message in the log is the cause.
         let text = end_of(&log).unwrap_or_default();
         Err(complaint(action, &String::from_utf8_lossy(&text), &status.to_string()))
     }
 
-    /// Runs a step that makes a process, and returns its number and its terminal.
+    /// Runs a runtime command that creates a process. Returns the PID and the terminal master, if any.
     fn launch(&self, action: &'static str, mut command: Command, io: ProcessIo) -> Result<(i32, Option<OwnedFd>)> {
         let pid_file = self.state_dir.join("pid");
         let _ = std::fs::remove_file(&pid_file);
@@ -103,8 +105,8 @@ impl External {
                 command.stdin(stdin).stdout(stdout).stderr(stderr);
             }
             ProcessIo::Terminal => {
-                // A name relative to the directory that it runs in, which is where `create` goes by itself: an absolute path
-                // may be too long for a socket's address.
+                // Use a path relative to the working directory, which is the bundle directory that `create` changes to
+                // anyway. An absolute path may be too long for a socket address.
                 console = Some(ConsoleListener::bind(&self.config_dir)?);
                 command.args(["--console-socket", "console.sock"]);
             }
@@ -112,20 +114,20 @@ impl External {
         command.arg(&self.id);
         let done = self.run(action, command);
         if done.is_err() && console.is_some() {
-            // Nobody will ever connect.
+            // The runtime failed and will never connect.
             let _ = std::fs::remove_file(self.config_dir.join("console.sock"));
         }
         done?;
         let terminal = console.map(|listener| listener.accept(CONSOLE_LIMIT)).transpose()?;
         let text = std::fs::read_to_string(&pid_file).map_err(ShimError::io("read", &pid_file))?;
         let message = || ShimError::Runtime { action, message: format!("it wrote {text:?} as a process number") };
-        // 0 and below would mean groups of processes.
+        // kill(2) would treat 0 and negative values as process groups.
         let pid = text.trim().parse().ok().filter(|pid| *pid > 0).ok_or_else(message)?;
         Ok((pid, terminal))
     }
 }
 
-/// Waits for the end of a step; `None`: it took too long, and is no more.
+/// Waits for `child` to exit. On timeout, kills its process group and returns `None`.
 fn ended_within(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
     let pid = rustix::process::Pid::from_child(child);
     let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
@@ -190,7 +192,7 @@ impl Runtime for External {
         command.args(["exec", "--detach", "--process"]).arg(&file);
         let (outcome, _ends_with_this_call) = report::channel()?;
         let launched = self.launch("exec in", command, io);
-        // It may hold the environment's secrets.
+        // The file may contain secrets from the environment.
         let _ = std::fs::remove_file(&file);
         let (pid, terminal) = launched?;
         Ok(Launched { pid, terminal, outcome })
@@ -200,7 +202,7 @@ impl Runtime for External {
         if self.init.take().is_some() {
             let mut command = self.command();
             command.args(["delete", "--force"]).arg(&self.id);
-            // What it keeps is below the state directory, which goes in any case.
+            // Ignore errors: the runtime's state is in the state directory, which is removed anyway.
             let _ = self.run("delete", command);
         }
         match std::fs::remove_dir_all(&self.state_dir) {
@@ -212,15 +214,16 @@ impl Runtime for External {
     }
 }
 
-/// Validates what an external runtime looks up in the container with its own privileges, and returns `cwd` resolved.
+/// Validates the paths that an external runtime reads in the container with full privileges, and returns the resolved
+/// `cwd`.
 ///
 /// # Errors
-/// Fails if the passwd or group file could block the runtime or change one of the supplementary groups `gids`, or if `cwd`
-/// leads into the `/proc` entry of a process. The shim cannot close the runtime's descriptors, so it rejects the paths
-/// that could name one (CVE-2024-21626).
+/// Fails if the passwd or group file could block the runtime or change one of the supplementary groups `gids`, or if
+/// `cwd` resolves into the `/proc` entry of a process. The shim cannot close the runtime's descriptors, so it rejects
+/// the paths that could refer to one (CVE-2024-21626).
 pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
     let database = crate::user_database::read(root)?;
-    // runc looks a numeric supplementary group up as a name too.
+    // runc also looks up a numeric supplementary group by name.
     let names: HashSet<String> = gids.iter().map(u32::to_string).collect();
     for mut fields in database.group.lines().map(|line| line.trim().split(':')) {
         if let Some(name) = fields.next().filter(|name| names.contains(*name))
@@ -241,8 +244,8 @@ pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
     Ok(resolved)
 }
 
-/// What the program says, and which kind of failure that is. Its words are all that tells a missing command from others, as
-/// Docker has it too.
+/// Builds an error from the runtime's log. As in Docker, the message text is the only way to distinguish a missing
+/// command from other failures.
 fn complaint(action: &'static str, log: &str, status: &str) -> ShimError {
     let message = log.lines().rev().find_map(message).unwrap_or_else(|| status.to_owned());
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
@@ -262,23 +265,21 @@ fn complaint(action: &'static str, log: &str, status: &str) -> ShimError {
     ShimError::Process { class, message }
 }
 
-/// The message in a line of its log: runc writes `level=error msg="…"` by default, crun the bare text with a time before it.
+/// Extracts the message from a line of the runtime's log. runc writes `level=error msg="…"` by default, and crun writes
+/// a timestamp followed by the text.
 fn message(line: &str) -> Option<String> {
     if line.trim().is_empty() || line.contains("level=warning") || line.contains("level=debug") {
         return None;
     }
     let quoted = line.split_once("msg=\"").and_then(|(_, rest)| rest.rsplit_once('"'));
     let text = quoted.map_or(line, |(message, _)| message);
-    // 2026-01-31T10:00:00.000000Z: text
+    // crun's format is "2026-01-31T10:00:00.000000Z: text".
     let bare =
         text.split_once(": ").filter(|(time, _)| time.len() > 18 && time.starts_with("20")).map(|(_, bare)| bare);
     Some(bare.unwrap_or(text).replace("\\\"", "\""))
 }
 
-/// Opens the program once, so that a wrong path is told before anything is made.
-///
-/// # Errors
-/// If it is not there.
+/// Checks that `program` can be opened, so that a wrong path is reported before anything is created.
 pub fn check(program: &Path) -> Result<()> {
     File::open(program).map(drop).map_err(ShimError::io("open runtime", program))
 }

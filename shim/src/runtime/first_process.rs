@@ -1,7 +1,8 @@
-//! The last steps of a container's first process, which the shim takes over from libcontainer.
+//! The final setup steps of a container's init process, which the shim performs instead of libcontainer.
 //!
-//! libcontainer would enter the working directory while the shim's descriptors are open. So it is told to run root in `/`
-//! without a seccomp filter, and [`confine`] applies the real settings before the container counts as created.
+//! libcontainer would enter the working directory while the shim's descriptors are still open. It is therefore
+//! configured to run as root in `/` without a seccomp filter, and [`confine`] applies the real settings before the
+//! container counts as created.
 
 use std::collections::HashMap;
 use std::os::fd::RawFd;
@@ -20,7 +21,7 @@ use super::nested_mounts::NestedMounts;
 use crate::config::MountView;
 use crate::report;
 
-/// The parts of the configuration that libcontainer does not get.
+/// The settings of the init process that the shim applies instead of libcontainer.
 pub struct FirstProcess {
     process: Process,
     seccomp: Option<LinuxSeccomp>,
@@ -28,7 +29,7 @@ pub struct FirstProcess {
 }
 
 impl FirstProcess {
-    /// Takes its parts out of `config`, whose mounts are the resolved `mounts`.
+    /// Moves the init process's settings out of `config`. `mounts` are the resolved mounts of `config`.
     ///
     /// # Errors
     /// Fails if `process` or `linux.seccomp` is malformed.
@@ -37,7 +38,8 @@ impl FirstProcess {
         let seccomp = config["linux"].as_object_mut().and_then(|linux| linux.remove("seccomp"));
         let seccomp = serde_json::from_value(seccomp.unwrap_or_default())?;
         if let Some(rest) = config["process"].as_object_mut() {
-            // This always has HOME. Without it libcontainer calls getpwuid(3), which loads NSS modules from the image.
+            // The result always contains HOME. Without it libcontainer calls getpwuid(3), which loads NSS modules from
+            // the image.
             let env = environment(process.env().as_deref().unwrap_or_default());
             rest.insert("env".into(), env.iter().map(|(name, value)| format!("{name}={value}")).collect());
             rest.insert("cwd".into(), json!("/"));
@@ -48,14 +50,13 @@ impl FirstProcess {
     }
 }
 
-/// The callbacks that libcontainer runs in the first process.
+/// The callbacks that libcontainer runs in the init process.
 #[derive(Clone)]
 pub struct FirstProcessExecutor {
-    /// What to run.
     pub first: Rc<FirstProcess>,
-    /// What the process has inherited from the shim.
+    /// The descriptors inherited from the shim.
     pub inherited: Rc<ShimDescriptors>,
-    /// The writing end of the report pipe.
+    /// The write end of the error pipe.
     pub report: RawFd,
 }
 
@@ -71,7 +72,7 @@ impl FirstProcessExecutor {
 }
 
 impl Executor for FirstProcessExecutor {
-    /// Runs after pivot_root(2), and before `startContainer` hooks, which are programs of the image.
+    /// Runs after pivot_root(2) and before the `startContainer` hooks, which execute binaries from the image.
     fn validate(&self, _: &Spec) -> Result<(), ExecutorValidationError> {
         self.prepare().map_err(|(class, message)| {
             report::fail(self.report, class, &message);

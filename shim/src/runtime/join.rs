@@ -1,8 +1,8 @@
-//! Running one more process in a container (exec).
+//! Starts an additional process in a running container (exec).
 //!
-//! libcontainer's own tenant builder would start it without the container's seccomp filter, needs a socket and an
-//! intermediate process per exec, and reads its error in a blocking way; so joining is done here: fork, cgroups,
-//! namespaces by the first process's pidfd, credentials, filter, exec.
+//! libcontainer's tenant builder is not used: it omits the container's seccomp filter, needs a socket and an
+//! intermediate process per exec, and blocks while it reads errors. This module forks, joins the cgroups, enters the
+//! namespaces through the init process's pidfd, sets credentials, loads the filter and calls exec.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -25,36 +25,35 @@ use crate::error::{Result, ShimError};
 use crate::file_kind::is_null_device;
 use crate::report;
 
-/// Everything a joining process needs.
+/// The parameters for starting a process in a running container.
 pub struct Join<'a> {
-    /// The container's first process.
+    /// The host PID of the container's init process.
     pub init: i32,
-    /// The container's namespaces, as its configuration lists them.
+    /// The namespaces listed in the container's configuration.
     pub namespaces: CloneFlags,
-    /// `cgroup.procs` files to enter.
+    /// The `cgroup.procs` files of the cgroups to join.
     pub membership: Vec<PathBuf>,
-    /// What to run and as whom.
+    /// The command, user and other process settings.
     pub process: &'a Process,
-    /// The container's filter.
+    /// The container's seccomp filter.
     pub seccomp: Option<&'a LinuxSeccomp>,
-    /// Size of its terminal, which is there before the command looks.
+    /// The initial terminal size, set before the command starts.
     pub terminal_size: Option<TerminalSize>,
-    /// Writing end of its report pipe.
+    /// The write end of the error pipe.
     pub report: RawFd,
 }
 
-/// Its standard streams as seen in the child.
+/// The standard streams as the forked child receives them.
 enum ChildIo {
     Streams([OwnedFd; 3]),
     Console(OwnedFd),
 }
 
 impl Join<'_> {
-    /// Forks the process. Returns its number in the host's PID namespace and, with a terminal, the socket over which the
-    /// master will come.
+    /// Forks the process. Returns its host PID and, if it has a terminal, the socket on which the master will arrive.
     ///
     /// # Errors
-    /// If the container is gone or the kernel refuses.
+    /// Fails if the container has exited or a system call fails.
     pub fn spawn(&self, io: ProcessIo) -> Result<(i32, Option<OwnedFd>)> {
         let init = Pid::from_raw(self.init).ok_or(ShimError::WrongState { action: "exec", state: "stopped" })?;
         let pidfd = pidfd_open(init, PidfdFlags::empty()).map_err(ShimError::system("open the container's process"))?;
@@ -69,14 +68,14 @@ impl Join<'_> {
         let own = std::fs::File::open("/proc/self/ns/pid").map_err(ShimError::io("open", "/proc/self/ns/pid"))?;
         let other_pids = self.namespaces.contains(CloneFlags::CLONE_NEWPID);
         if other_pids {
-            // Concerns this process's future children only.
+            // This only affects children that are forked afterwards.
             setns(pidfd.as_fd(), CloneFlags::CLONE_NEWPID).map_err(ShimError::system("enter the PID namespace"))?;
         }
-        // SAFETY: the shim has one thread, so the child may allocate and do as it likes.
+        // SAFETY: the shim is single-threaded, so the child may allocate and is not limited to async-signal-safe calls.
         let forked = unsafe { fork() };
         if let Ok(ForkResult::Child) = forked {
             let class = self.become_process(&pidfd, io);
-            // SAFETY: ends the fork without running the shim's destructors.
+            // SAFETY: _exit(2) terminates the child without running the shim's destructors.
             unsafe { libc::_exit(i32::from(class.exit_code())) }
         }
         let back = if other_pids { setns(&own, CloneFlags::CLONE_NEWPID) } else { Ok(()) };
@@ -103,16 +102,17 @@ impl Join<'_> {
 
     fn prepare(&self, pidfd: &OwnedFd, io: ChildIo) -> Result<(), LaunchError> {
         for file in &self.membership {
-            // "0" is the writer itself. (cgroups(7))
+            // Writing "0" moves the calling process (cgroups(7)).
             let entered = std::fs::write(file, "0").or_else(|error| match error.raw_os_error() {
-                // The container has divided its cgroup, as systemd does: nobody can be in the whole of it any more.
+                // The container has created child cgroups, as systemd does, so its top cgroup cannot hold processes.
+                // Join the cgroup of the init process instead.
                 Some(libc::EBUSY) => std::fs::write(crate::cgroup::membership_of(self.init)?, "0"),
                 _ => Err(error),
             });
             entered.map_err(|error| failed("enter cgroup", &format!("{}: {error}", file.display())))?;
         }
         if let Some(score) = self.process.oom_score_adj() {
-            // The shim is less killable than a container.
+            // Do not inherit the shim's OOM score, which protects it more than a container.
             crate::isolate::set_oom_score_adj(score.into());
         }
         let syscall = create_syscall();
@@ -125,14 +125,14 @@ impl Join<'_> {
             setns(pidfd.as_fd(), others).map_err(|errno| failed("enter the container's namespaces", &errno))?;
         }
         if others.contains(CloneFlags::CLONE_NEWUSER) {
-            // To that namespace it is nobody until it says otherwise.
+            // The process has no mapped IDs in the user namespace until it sets them.
             set_identity(&[], Uid::from_raw(0), Gid::from_raw(0))
                 .map_err(|errno| failed("become the container's root", &errno))?;
         }
         if let Some(profile) = self.process.apparmor_profile() {
             apparmor::apply_profile(profile).map_err(|error| failed("apply the AppArmor profile", &error))?;
         }
-        // The container controls /dev/ptmx, so the host's descriptors must be gone before a terminal is opened.
+        // The container controls /dev/ptmx, so the host's descriptors must be closed before a terminal is opened.
         let streams = match &io {
             ChildIo::Streams(streams) => streams.as_slice(),
             ChildIo::Console(socket) => std::slice::from_ref(socket),
@@ -165,13 +165,16 @@ impl Join<'_> {
         if self.process.no_new_privileges() == Some(true) {
             nix::sys::prctl::set_no_new_privs().map_err(|errno| failed("set no_new_privs", &errno))?;
         }
-        // SAFETY: this fork executes its command or exits; it uses no descriptor but the report pipe until then.
+        // SAFETY: this fork executes its command or exits, and uses no descriptor except the error pipe until then.
         unsafe { confine(self.process, self.seccomp, &[self.report]) }
     }
 }
 
-/// Returns a replacement for the host's `/dev/null`, whose mode and owner the container's root could change through
-/// `/proc/self/fd/0`: the container's own null device, or an empty pipe if the container has replaced that.
+/// Opens an empty standard input: the container's null device, or an empty pipe if the container has replaced that
+/// device.
+///
+/// The host's `/dev/null` is not used, because root in the container could change its mode and owner through
+/// `/proc/self/fd/0`.
 fn empty_input() -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     match openat2(CWD, "/dev/null", flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {

@@ -1,8 +1,8 @@
 //! Mounts whose target is inside a volume or bind mount.
 //!
 //! Another container that shares the volume can replace a directory of the target with a symlink after the target was
-//! validated (CVE-2021-30465). So libcontainer mounts these on the container's private `/dev`, and the first process moves
-//! each one to its target by file descriptor, following no symlink.
+//! validated (CVE-2021-30465). libcontainer therefore mounts these on the container's private `/dev`, and the init
+//! process moves each one to its target by file descriptor, without following symlinks.
 
 use std::io;
 use std::path::Path;
@@ -31,7 +31,7 @@ impl NestedMounts {
         let (mut targets, mut staged) = (Vec::new(), Vec::new());
         for (index, (mut entry, mount)) in std::mem::take(entries).into_iter().zip(mounts).enumerate() {
             let target = &mount.destination;
-            // Terminals are needed before anything can be moved, so what is mounted in a bind at /dev stays.
+            // Terminals are needed before any mount can be moved, so mounts inside a bind at /dev are not staged.
             let encloses = |outer: &MountView| {
                 outer.is_bind()
                     && outer.destination != "/dev"
@@ -51,10 +51,10 @@ impl NestedMounts {
         Self(targets)
     }
 
-    /// Moves the staged mounts to their targets. Runs in the container's first process, after pivot_root(2).
+    /// Moves the staged mounts to their targets. Runs in the container's init process, after pivot_root(2).
     ///
     /// # Errors
-    /// Fails if a target has come to contain a symlink, or cannot be created.
+    /// Fails if a target now contains a symlink, or cannot be created.
     pub fn attach(&self) -> Result<()> {
         if self.0.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The process that an exec makes.
+//! Builds the OCI process specification for an exec.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::error::{Result, ShimError};
 use crate::rootfs::Rootfs;
 use crate::user_database;
 
-/// What every exec in a container starts from.
+/// The base settings for every exec in a container.
 pub struct ExecTemplate {
     /// The agent's `config.json`, without the shim's changes.
     pub config: PathBuf,
@@ -23,12 +23,12 @@ pub struct ExecPlan {
     pub spec: Spec,
     /// The container's root, with its mounts.
     pub root: Rootfs,
-    /// The container's own process, changed as the request says.
+    /// The container's process specification, with the request's overrides applied.
     pub process: Process,
 }
 
 impl ExecTemplate {
-    /// Applies `request` to the container whose first process is `init`.
+    /// Applies `request` to the configuration of the container whose init process has the PID `init`.
     ///
     /// # Errors
     /// Fails if a user or a capability is unknown, or the container has exited.
@@ -54,7 +54,7 @@ fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[
     }
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
-    // Otherwise the container's ids are used as they are, whatever has become of its passwd file.
+    // If the request names no user, reuse the container's numeric IDs, even if its passwd file has changed.
     if let Some(wanted) = &request.user {
         let resolved = user_database::read(root)?.resolve(wanted)?;
         user.set_uid(resolved.uid).set_gid(resolved.gid);
@@ -71,7 +71,7 @@ fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[
             .bounding(set.clone())
             .effective(set.clone())
             .permitted(set)
-            // Emptied, not left as the daemon has them (CVE-2022-29162).
+            // Clear these sets instead of inheriting the daemon's (CVE-2022-29162).
             .inheritable(Capabilities::new())
             .ambient(Capabilities::new())
             .build()
@@ -97,7 +97,7 @@ fn requested_capabilities(request: &ExecRequest) -> Result<Option<Capabilities>>
     names.iter().map(parse).collect::<Result<Capabilities>>().map(Some)
 }
 
-/// Names in the order of their numbers. (linux/capability.h)
+/// Capability names in numeric order (`linux/capability.h`).
 const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
     NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT \
     SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG MKNOD LEASE AUDIT_WRITE AUDIT_CONTROL SETFCAP \
@@ -107,7 +107,7 @@ fn capability(name: &str) -> Option<Capability> {
     serde_json::from_value(serde_json::Value::String(name.to_owned())).ok()
 }
 
-/// Every capability that the shim itself has; more can't be given.
+/// Returns all capabilities in the shim's permitted set, which is the most that it can grant.
 fn all_capabilities() -> Capabilities {
     let own = rustix::thread::capabilities(None).map_or(0, |sets| sets.permitted.bits());
     CAPABILITIES

@@ -1,15 +1,16 @@
-//! Bytes that wait for a slow reader. A ring: what has gone makes room for what comes, also where the reader never catches up.
+//! A ring buffer for bytes that are waiting for a slow reader. Space is reused as bytes are written, even if the reader
+//! never catches up.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 
-/// What is yet to be written.
+/// Bytes that have not been written yet.
 pub type Backlog = VecDeque<u8>;
 
-/// Writes what goes without waiting.
+/// Writes as much of `backlog` as possible without blocking.
 ///
 /// # Errors
-/// Nobody reads any more.
+/// Fails if the reader has closed its end.
 pub fn flush(backlog: &mut Backlog, to: &mut impl Write) -> io::Result<()> {
     while !backlog.is_empty() {
         let (first, second) = backlog.as_slices();

@@ -1,6 +1,8 @@
-//! Output of an exec that goes past the daemon: frames in a pipe that the client reads, whose payloads are moved and not copied (ADR 39).
+//! The fast path for exec output, which bypasses the daemon. Frames are written to a pipe that the client reads
+//! directly, and their payloads are spliced instead of copied (ADR 39).
 //!
-//! Nothing is kept here. So a bypass may be dropped at any moment, also within a frame: what has not gone is still in the process's pipes.
+//! Nothing is buffered here, so the fast path can be dropped at any time, even in the middle of a frame. Unsent data
+//! remains in the process's pipes.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
@@ -11,17 +13,17 @@ use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 
 use super::streams::PIPE_SIZE;
 
-/// The writing end.
+/// Splices framed exec output into the client's pipe.
 pub struct Bypass {
     pipe: OwnedFd,
-    /// The stream whose frame waits for room.
+    /// The stream whose frame is blocked because the client's pipe is full.
     waiting: Option<Kind>,
-    /// What the last header has announced and has not gone yet.
+    /// Payload bytes of the current frame that have not been spliced yet.
     owed: usize,
 }
 
 impl Bypass {
-    /// Tells the client, by an empty frame, that its pipes are used.
+    /// Takes over `pipe` and writes an empty frame to signal to the client that its pipes are in use.
     pub fn open(pipe: OwnedFd) -> Result<Self> {
         fcntl_setfl(&pipe, OFlags::NONBLOCK)?;
         let mut bypass = Self { pipe, waiting: None, owed: 0 };
@@ -29,19 +31,19 @@ impl Bypass {
         Ok(bypass)
     }
 
-    /// What to poll for room, and the stream to go on with then.
+    /// Returns the descriptor to poll for writability and the stream to resume, if a frame is blocked.
     pub fn waiting(&self) -> Option<(RawFd, Kind)> {
         self.waiting.map(|kind| (self.pipe.as_raw_fd(), kind))
     }
 
-    /// Moves what goes of what is in `source`. Returns whether the bypass lives on.
+    /// Splices as much of `source` as possible without blocking. Returns whether the fast path is still usable.
     pub fn pass(&mut self, kind: Kind, source: &OwnedFd) -> bool {
         if self.waiting.is_some_and(|other| other != kind) {
             return true;
         }
         let there = unread(source);
         if there == 0 {
-            // Somebody in the container may have read what was announced.
+            // A process in the container may have read the bytes that the frame header announced.
             return self.waiting.is_none();
         }
         match self.advance(kind, source, there) {
@@ -49,7 +51,7 @@ impl Bypass {
             Ok(()) | Err(Errno::AGAIN) => {
                 self.waiting = Some(kind);
                 for pipe in [&self.pipe, source] {
-                    // Without the right to, it stays as it is.
+                    // Without the required privilege, the pipe keeps its size.
                     let _ = fcntl_setpipe_size(pipe, PIPE_SIZE);
                 }
             }
@@ -67,14 +69,14 @@ impl Bypass {
     }
 
     fn announce(&mut self, kind: Kind, length: usize) -> Result<()> {
-        // So few bytes go whole or not at all (pipe(7)).
+        // A header is smaller than PIPE_BUF, so the write is atomic (pipe(7)).
         write(&self.pipe, &frame::header(kind, length).map_err(|_| Errno::MSGSIZE)?)?;
         self.owed = length;
         Ok(())
     }
 }
 
-/// How many bytes a pipe has.
+/// Returns the number of unread bytes in `pipe`.
 pub fn unread(pipe: &OwnedFd) -> usize {
     ioctl_fionread(pipe).ok().and_then(|count| count.try_into().ok()).unwrap_or(0)
 }

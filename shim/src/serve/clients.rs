@@ -1,4 +1,4 @@
-//! Connections: bounded buffers in both directions, so that a client that doesn't read harms only itself.
+//! Client connections. Buffers are bounded in both directions, so a client that stops reading affects only itself.
 
 use std::io::{IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
@@ -15,46 +15,46 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use super::Supervisor;
 use super::backlog::{self, Backlog};
 
-/// Container output that a client may be behind before it is cut off.
+/// Bytes of unsent container output after which an attached client is disconnected.
 const OUTPUT_LIMIT: usize = 1 << 20;
-/// Output that a client may be behind before the pipes that it comes from are left to fill.
+/// Bytes of unsent output after which the shim stops reading from the source pipes.
 const BACKPRESSURE: usize = 256 * 1024;
-/// Read from a client at once: a frame of input as daemons send them. What is cut off would have to be moved.
+/// Bytes read from a client per call: one full stdin frame as the daemon sends it. A partial frame would have to be
+/// moved within the buffer.
 const INPUT_CHUNK: usize = HEADER + 256 * 1024;
-/// Connections at once.
+/// Maximum number of concurrent connections.
 const MAX_CLIENTS: usize = 256;
 
-/// What a connection is for.
+/// The purpose of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Nothing said yet.
+    /// The client has not sent `Hello` yet.
     New,
-    /// Asks and is answered.
+    /// The client sends requests and receives replies.
     Control,
-    /// Follows the container.
+    /// The client is attached to the container's streams.
     Attached {
-        /// Feeds it.
+        /// Whether the client writes to the container's standard input.
         stdin: bool,
-        /// Wants standard output.
+        /// Whether the client receives standard output.
         stdout: bool,
-        /// Wants standard error.
+        /// Whether the client receives standard error.
         stderr: bool,
-        /// Is waited for rather than cut off.
+        /// Whether a slow client blocks the container's output instead of being disconnected.
         lossless: bool,
     },
-    /// Belongs to the exec of this number.
+    /// The client owns the exec with this ID.
     Exec(u64),
 }
 
-/// One connection.
+/// A connection to the shim's control socket.
 pub struct Client {
-    /// Never reused.
+    /// A unique ID that is never reused.
     pub id: u64,
-    /// What it is for.
     pub role: Role,
-    /// Whether it waits for the exit record.
+    /// Whether the client is waiting for the exit record.
     pub waits: bool,
-    /// What came with its hello, for the input and the output of its exec.
+    /// The input and output pipes for the client's exec, if it passed them with `Hello`.
     pub pipes: Option<(OwnedFd, OwnedFd)>,
     stream: UnixStream,
     input: Vec<u8>,
@@ -63,7 +63,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Descriptor and what to poll it for.
+    /// Returns the file descriptor and the events to poll for.
     pub fn interest(&self, throttled: bool) -> (RawFd, i16) {
         let mut events = 0;
         if !throttled && !self.closing {
@@ -75,17 +75,17 @@ impl Client {
         (self.stream.as_raw_fd(), events)
     }
 
-    /// Whether something waits to be sent.
+    /// Returns whether output is queued for the client.
     pub fn has_output(&self) -> bool {
         !self.output.is_empty()
     }
 
-    /// How much waits to be sent.
+    /// Returns the number of queued bytes.
     pub fn unsent(&self) -> usize {
         self.output.len()
     }
 
-    /// Whether exec output for it should wait.
+    /// Returns whether the client is so far behind that its output source should be paused.
     pub fn is_behind(&self) -> bool {
         self.output.len() > BACKPRESSURE
     }
@@ -94,15 +94,15 @@ impl Client {
     pub fn reply(&mut self, reply: &Reply) {
         let bytes = serde_json::to_vec(reply).unwrap_or_default();
         let mut framed = Vec::new();
-        // Replies are far below a frame's limit.
+        // Replies are far smaller than the maximum frame size.
         let _ = frame::encode(Kind::Control, &bytes, &mut framed);
         self.output.extend(&framed);
     }
 
-    /// Sends output of its exec, and queues what does not go at once.
+    /// Sends process output to the client and queues whatever cannot be written immediately.
     pub fn send(&mut self, kind: Kind, bytes: &[u8]) {
         for piece in bytes.chunks(MAX_PAYLOAD) {
-            // Cut to size just now.
+            // This cannot fail, because the chunk is at most MAX_PAYLOAD bytes.
             let Ok(header) = frame::header(kind, piece.len()) else { return };
             let sent = if self.has_output() { 0 } else { self.write_now(&header, piece) };
             self.output.extend(header.get(sent..).unwrap_or_default());
@@ -110,22 +110,24 @@ impl Client {
         }
     }
 
-    /// How many bytes of both went; a failure shows again when the rest is flushed.
+    /// Writes `header` and `payload` without blocking and returns the number of bytes written. An error recurs when the
+    /// remainder is flushed.
     fn write_now(&mut self, header: &[u8], payload: &[u8]) -> usize {
         self.stream.write_vectored(&[IoSlice::new(header), IoSlice::new(payload)]).unwrap_or(0)
     }
 
-    /// Whether the container's output should wait for it.
+    /// Returns whether the container's output must be paused until this lossless client catches up.
     pub fn holds_output(&self) -> bool {
         matches!(self.role, Role::Attached { lossless: true, .. }) && !self.closing && self.is_behind()
     }
 
-    /// Whether the end has to wait until it has read what is left.
+    /// Returns whether the shim must wait for this client to read its remaining output before exiting.
     pub fn must_be_waited_for(&self) -> bool {
         matches!(self.role, Role::Attached { lossless: true, .. } | Role::Exec(_)) && self.has_output()
     }
 
-    /// Queues container output if it wants it; cuts it off if it is too far behind.
+    /// Sends container output if the client is attached to that stream. Disconnects a client that is too far behind,
+    /// unless it is lossless.
     pub fn offer(&mut self, kind: Kind, bytes: &[u8]) {
         let Role::Attached { stdout, stderr, lossless, .. } = self.role else { return };
         if self.closing || !(stdout && kind == Kind::Stdout || stderr && kind == Kind::Stderr) {
@@ -140,23 +142,23 @@ impl Client {
         }
     }
 
-    /// No more requests; the connection ends when all is sent.
+    /// Stops accepting requests. The connection closes once all queued output is sent.
     pub fn close(&mut self) {
         self.closing = true;
     }
 
-    /// Sends what goes. `false`: the connection is over.
+    /// Sends as much queued output as possible. Returns `false` if the connection should be dropped.
     pub fn flush(&mut self) -> bool {
         backlog::flush(&mut self.output, &mut self.stream).is_ok() && (self.has_output() || !self.closing)
     }
 
-    /// Gives memory back.
+    /// Frees unused buffer capacity.
     pub fn trim(&mut self) {
         self.input.shrink_to_fit();
         self.output.shrink_to_fit();
     }
 
-    /// Reads what came. `false`: the client is gone.
+    /// Reads available input into the buffer. Returns `false` if the client has disconnected.
     pub fn fill(&mut self) -> bool {
         match retry_on_intr(|| if self.role == Role::New { self.read_hello() } else { self.read_on() }) {
             Ok(count) => count > 0,
@@ -177,33 +179,33 @@ impl Client {
     }
 
     fn read_on(&mut self) -> Result<usize, Errno> {
-        // Not cleared before: that would cost as much as the reading.
+        // Read into spare capacity, because zeroing the buffer would cost as much as the read.
         self.input.reserve(INPUT_CHUNK - self.input.len() % INPUT_CHUNK);
         read(&self.stream, spare_capacity(&mut self.input))
     }
 
-    /// What has been read, to be taken apart; to be given back with [`Self::put_back`].
+    /// Takes the input buffer for parsing. Return it with [`Self::put_back`].
     pub fn take_input(&mut self) -> Vec<u8> {
         if self.closing { Vec::new() } else { std::mem::take(&mut self.input) }
     }
 
-    /// What is left of it after `taken` bytes.
+    /// Restores the input buffer without its first `taken` bytes, which have been consumed.
     pub fn put_back(&mut self, mut input: Vec<u8>, taken: usize) {
         input.drain(..taken);
         self.input = input;
     }
 
-    /// Whether no more is taken from it.
+    /// Returns whether the connection has stopped accepting requests.
     pub fn is_closing(&self) -> bool {
         self.closing
     }
 }
 
 impl Supervisor {
-    /// Takes new connections.
+    /// Accepts all pending connections.
     pub(super) fn accept(&mut self) {
         while let Ok((stream, _)) = self.listener.accept() {
-            // Beyond the limit the connection is closed by dropping it.
+            // Connections over the limit are dropped, which closes them.
             if self.clients.len() < MAX_CLIENTS && stream.set_nonblocking(true).is_ok() {
                 let _ = set_socket_send_buffer_size(&stream, SOCKET_BUFFER);
                 self.next_id += 1;
@@ -225,14 +227,14 @@ impl Supervisor {
         self.clients.iter_mut().find(|client| client.id == id)
     }
 
-    /// Queues a reply for a client that may be gone.
+    /// Queues a reply for the client `id`, if it is still connected.
     pub(super) fn answer(&mut self, id: u64, reply: &Reply) {
         if let Some(client) = self.client(id) {
             client.reply(reply);
         }
     }
 
-    /// Sends what goes to everybody and forgets those that are gone.
+    /// Flushes the output of every client and removes the clients that have disconnected.
     pub(super) fn flush_clients(&mut self) {
         let gone: Vec<u64> =
             self.clients.iter_mut().filter_map(|client| (!client.flush()).then_some(client.id)).collect();
@@ -241,7 +243,7 @@ impl Supervisor {
         }
     }
 
-    /// A client went, or was sent away.
+    /// Removes a disconnected client, and closes the standard input or detaches the exec that it owned.
     pub(super) fn forget(&mut self, id: u64) {
         let Some(index) = self.clients.iter().position(|client| client.id == id) else { return };
         let client = self.clients.swap_remove(index);
@@ -257,7 +259,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether a client's input should wait because the process doesn't read.
+    /// Returns whether reading from `client` must pause because its process is not consuming standard input.
     pub(super) fn is_throttled(&self, client: &Client) -> bool {
         match client.role {
             Role::Attached { stdin: true, .. } => self.input.as_ref().is_some_and(super::Sink::is_full),

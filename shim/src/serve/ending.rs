@@ -1,4 +1,4 @@
-//! From the exit of the container's first process to the exit of the shim.
+//! Shutdown: everything between the exit of the container's init process and the exit of the shim.
 
 use std::time::{Duration, Instant};
 
@@ -7,26 +7,26 @@ use model::shim::{EXIT_FILE, ExitRecord, Reply, SPEC_VERSION};
 use super::{Client, DRAIN, Phase, Supervisor};
 use crate::error::Result;
 
-/// Output is read no longer than this after the end, even from processes that never stop writing.
+/// Maximum time to keep reading output after the container exits, even if other processes keep writing.
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
-/// Clients get this long to read what is left for them.
+/// How long clients have to read their remaining output.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// What a log's server hasn't taken yet is offered to it for so long.
+/// How long to keep sending queued messages to the log server.
 const LAST_LINES: Duration = Duration::from_secs(2);
-/// Those that must get everything get this long for each piece.
+/// How long to wait for a lossless client that makes no progress.
 const SLOW_FAREWELL: Duration = Duration::from_secs(10);
-/// A record that can't be written is tried again after this.
+/// Delay between attempts to write the exit record.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How the first process ended.
+/// The exit status and exit time of the init process.
 pub struct Ended {
     status: i32,
     at: u64,
-    /// When output is given up.
+    /// The time after which the shim stops waiting for more output.
     pub deadline: Instant,
 }
 
-/// Exit code and signal of a wait(2) status.
+/// Returns the exit code and the terminating signal for a wait(2) status.
 pub fn decode(status: i32) -> (u8, Option<i32>) {
     if libc::WIFSIGNALED(status) {
         let signal = libc::WTERMSIG(status);
@@ -37,8 +37,8 @@ pub fn decode(status: i32) -> (u8, Option<i32>) {
 }
 
 impl Supervisor {
-    /// Reaps every child that ended: the first process, execs, and orphans that came to us. A single unreaped process would
-    /// keep the PID namespace from ending.
+    /// Reaps every exited child: the init process, execs and adopted orphans. A single unreaped process would keep the
+    /// PID namespace alive.
     pub(super) fn reap(&mut self) {
         loop {
             let mut status = 0;
@@ -56,7 +56,7 @@ impl Supervisor {
     }
 
     fn note_end(&mut self, status: i32) {
-        // Its last words about the start are in the pipe by now.
+        // Any start error is in the error pipe by now.
         self.note_start();
         self.ended = Some(Ended { status, at: crate::time::now(), deadline: Instant::now() + DRAIN });
         self.phase = Phase::Ended;
@@ -65,9 +65,9 @@ impl Supervisor {
         if self.cgroup.processes().is_empty() {
             return;
         }
-        // Without a PID namespace of its own, or in execs, processes may have outlived the first; the container is over.
+        // Other processes can outlive init if they are execs or the container has no private PID namespace. Kill them.
         if let Err(error) = self.cgroup.kill(|| {}) {
-            // Zombies that we must reap count too; those go in the next turn.
+            // Unreaped execs still count as cgroup members. They are reaped in the next iteration.
             if !self.execs.is_empty() {
                 return;
             }
@@ -75,7 +75,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether all that the container's end still needs has come.
+    /// Returns whether the container has exited and its output and execs have been drained or have timed out.
     pub(super) fn is_over(&mut self) -> bool {
         let Some(ended) = &self.ended else { return false };
         let closed = self.output.stdout.is_none() && self.output.stderr.is_none();
@@ -88,7 +88,7 @@ impl Supervisor {
         }
         let held = self.clients.iter().any(Client::holds_output);
         let limit = ended.deadline + if held { SLOW_FAREWELL } else { DRAIN_LIMIT };
-        // Output that is there already is never left behind, unless it never ends.
+        // Keep reading output that is already available, but only until the time limit.
         now >= limit || !self.has_unread_output() && self.execs.is_empty()
     }
 
@@ -99,15 +99,15 @@ impl Supervisor {
             .flatten()
             .map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 })
             .collect();
-        // SAFETY: the vector is valid for its length; a timeout of 0 doesn't block.
+        // SAFETY: the vector is valid for its length. A timeout of 0 does not block.
         unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, 0) };
         polled.iter().any(|poll| poll.revents & libc::POLLIN != 0)
     }
 
-    /// Writes the record, removes what the container had, tells everybody.
+    /// Writes the exit record, removes the container's resources and notifies all clients.
     ///
     /// # Errors
-    /// The reason for which the container never ran.
+    /// Returns the start error if the container never ran.
     pub(super) fn finish(mut self) -> Result<ExitRecord> {
         self.close_output();
         if let Some(log) = &mut self.log {
@@ -124,10 +124,10 @@ impl Supervisor {
             self.bundle.unlisten();
             return Err(error);
         }
-        // A container that goes at its end has no use for a record that outlives the machine.
+        // A container that is removed on exit does not need a record that survives a host crash.
         let durable = self.spec.snapshot.as_ref().is_none_or(|snapshot| !snapshot.volatile);
         while let Err(error) = self.bundle.write_exit_record(&record, durable) {
-            // The record is not lost while the shim lives: clients are told, and writing is tried until it works.
+            // The record is not lost while the shim runs. Send it to clients and retry until the write succeeds.
             self.complain(&format!("{error}; trying again ({EXIT_FILE})"));
             self.accept();
             self.say_goodbye(&Reply::Exit(record.clone()));
@@ -163,7 +163,7 @@ impl Supervisor {
         }
     }
 
-    /// Sends `reply` to all that wait for it, and gives everybody a moment to read.
+    /// Sends `reply` to every waiting client and gives all clients a short time to read their remaining output.
     fn say_goodbye(&mut self, reply: &Reply) {
         let begin = Instant::now();
         let (mut left, mut moved) = (usize::MAX, begin);
@@ -171,7 +171,7 @@ impl Supervisor {
         loop {
             let ids: Vec<u64> = self.clients.iter().map(|client| client.id).collect();
             for id in ids {
-                // A request that came just before the end still gets its answer.
+                // Respond to requests that arrived just before the exit.
                 let _ = self.client(id).is_some_and(Client::fill);
                 self.serve(id);
             }
@@ -198,7 +198,7 @@ impl Supervisor {
     }
 }
 
-/// Reaps whatever there is to reap.
+/// Reaps all exited children without blocking.
 pub fn reap_all() {
     // SAFETY: waitpid(2) accepts a null status.
     while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG | libc::__WALL) } > 0 {}

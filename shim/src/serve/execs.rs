@@ -1,4 +1,4 @@
-//! Processes beside the first one, each owned by the connection that asked for it.
+//! Exec processes. Each is owned by the connection that requested it.
 
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -16,28 +16,26 @@ use crate::report::{Outcome, Reader};
 use crate::runtime::ProcessIo;
 use crate::terminal;
 
-/// Grace for output of an exec whose client reads slowly.
+/// How long to keep reading an exited exec's output if its client is slow.
 const SLOW_DRAIN: Duration = Duration::from_secs(10);
-/// Most that a process without privileges can have a pipe hold (pipe(7)).
+/// The largest pipe capacity that an unprivileged process can set (pipe(7)).
 const PIPE_MAX: usize = 1 << 20;
 
-/// One such process.
+/// An exec process in the container.
 pub struct Exec {
-    /// Never reused.
+    /// A unique ID that is never reused.
     pub id: u64,
-    /// As the host numbers it.
+    /// The PID on the host.
     pub pid: i32,
-    /// Who asked; `None` once gone.
+    /// The ID of the client that requested the exec. `None` once it has disconnected.
     pub client: Option<u64>,
-    /// Until the command is executed.
+    /// The error pipe. `None` once the command has been executed or has failed.
     pub outcome: Option<Reader>,
-    /// Its standard input.
     pub stdin: Option<Sink>,
-    /// Its standard output or terminal.
+    /// Standard output, or the terminal master.
     pub stdout: Option<OwnedFd>,
-    /// Its standard error.
     pub stderr: Option<OwnedFd>,
-    /// Where its output goes instead of the connection, at most until it ends.
+    /// The fast path that receives the output instead of the connection. Dropped at the latest when the process exits.
     pub bypass: Option<Bypass>,
     is_terminal: bool,
     kill_on_disconnect: bool,
@@ -52,24 +50,24 @@ struct ExecEnded {
 }
 
 impl Exec {
-    /// When its output is given up.
+    /// Returns the time after which the shim stops waiting for the output of an exited exec.
     pub fn deadline(&self) -> Option<Instant> {
         self.ended.as_ref().map(|ended| ended.deadline)
     }
 
-    /// Whether it has more input than it takes.
+    /// Returns whether the exec's input buffer is full.
     pub fn is_input_full(&self) -> bool {
         self.stdin.as_ref().is_some_and(Sink::is_full)
     }
 
-    /// Whether it hasn't ended.
+    /// Returns whether the process has not exited yet.
     pub fn is_alive(&self) -> bool {
         self.ended.is_none()
     }
 }
 
 impl Supervisor {
-    /// Makes the process for client `id`.
+    /// Starts an exec process for the client `id`.
     pub(super) fn exec(&mut self, id: u64, request: &ExecRequest) -> Result<()> {
         if !matches!(self.phase, Phase::Running) || self.paused {
             return Err(self.wrong_state("exec"));
@@ -112,7 +110,7 @@ impl Supervisor {
         self.execs.iter_mut().find(|exec| exec.id == id)
     }
 
-    /// Looks whether it has executed its command.
+    /// Checks whether the exec has executed its command, and reports the result to its client.
     pub(super) fn note_exec_start(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
         let Some(reader) = &mut exec.outcome else { return };
@@ -134,7 +132,8 @@ impl Supervisor {
         }
     }
 
-    /// Passes output on, by the bypass if there is one. `hung_up`: nobody writes to this stream any more.
+    /// Forwards exec output, through the fast path if there is one. `hung_up` means that the stream has no writers
+    /// left.
     pub(super) fn pass_exec(&mut self, id: u64, stream: Stream, hung_up: bool) {
         let Some(exec) = self.exec_mut(id) else { return };
         let Some(bypass) = &mut exec.bypass else { return self.pump_exec(id, stream) };
@@ -151,9 +150,9 @@ impl Supervisor {
         }
     }
 
-    /// Reads its output once and sends it over the connection.
+    /// Reads one chunk of exec output and sends it over the connection.
     fn pump_exec(&mut self, id: u64, stream: Stream) {
-        // Nothing of its output may overtake the word that it runs.
+        // The `ExecStarted` reply must be sent before any output.
         self.note_exec_start(id);
         self.buffer.resize(CHUNK, 0);
         let mut buffer = std::mem::take(&mut self.buffer);
@@ -176,7 +175,7 @@ impl Supervisor {
         self.buffer = buffer;
     }
 
-    /// It ended with `code`.
+    /// Records that the exec with this `pid` exited with `code`. Returns `false` if there is no such exec.
     pub(super) fn note_exec_end(&mut self, pid: i32, code: u8) -> bool {
         let Some(exec) = self.execs.iter_mut().find(|exec| exec.pid == pid && exec.is_alive()) else { return false };
         let at = Instant::now();
@@ -184,14 +183,16 @@ impl Supervisor {
         exec.bypass = None;
         exec.stdin = None;
         let id = exec.id;
-        // All that it has written is taken now, however far its client is behind: only what others write there may be given up.
+        // Read everything that the process wrote, however far behind its client is. Only output that other processes
+        // write to these pipes may be dropped.
         for stream in [Stream::Stdout, Stream::Stderr] {
             (0..PIPE_MAX.div_ceil(CHUNK)).for_each(|_| self.pump_exec(id, stream));
         }
         true
     }
 
-    /// Gives up output that nobody will close, and says goodbye for those that are done.
+    /// Closes the output of exited execs whose deadline has passed, and sends the exit code of each finished exec to
+    /// its client.
     pub(super) fn settle_execs(&mut self) {
         let now = Instant::now();
         let behind: Vec<u64> =
@@ -214,7 +215,7 @@ impl Supervisor {
         self.execs = rest;
         for exec in over {
             if let (Some(client), Some(ended)) = (exec.client.and_then(|id| self.client(id)), exec.ended) {
-                // The connection may ask for something else now.
+                // The connection may send other requests now.
                 client.role = Role::Control;
                 if !exec.failed {
                     client.reply(&Reply::ExecExit { exit_code: ended.code });
@@ -223,7 +224,8 @@ impl Supervisor {
         }
     }
 
-    /// Its client is gone: kill it if that was wanted, else let it run unheard.
+    /// Detaches an exec from its disconnected client. Kills the process if `kill_on_disconnect` was requested, and
+    /// otherwise lets it run and discards its output.
     pub(super) fn abandon_exec(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
         exec.client = None;
@@ -234,7 +236,7 @@ impl Supervisor {
         }
     }
 
-    /// Gives a client's bytes to its exec.
+    /// Writes input from a client to the standard input of its exec.
     pub(super) fn feed_exec(&mut self, id: u64, bytes: &[u8]) {
         if let Some(exec) = self.exec_mut(id)
             && exec.stdin.as_mut().is_some_and(|sink| !sink.push(bytes))
@@ -252,7 +254,7 @@ impl Supervisor {
         }
     }
 
-    /// Writes what an exec is ready to read.
+    /// Writes as much buffered input as the exec accepts without blocking.
     pub(super) fn flush_exec_input(&mut self, id: u64) {
         if let Some(exec) = self.exec_mut(id)
             && exec.stdin.as_mut().is_some_and(|sink| !sink.flush())
@@ -261,7 +263,7 @@ impl Supervisor {
         }
     }
 
-    /// Signals an exec's process.
+    /// Sends `signal` to an exec's process.
     pub(super) fn kill_exec(&mut self, id: u64, signal: i32) {
         if let Some(exec) = self.exec_mut(id)
             && exec.is_alive()

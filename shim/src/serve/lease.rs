@@ -1,4 +1,5 @@
-//! A container that may run only while its node has a lease: it is killed when that has ended, whether or not an agent lives to do it.
+//! Enforces the node lease for containers that require one. The shim kills the container when the lease expires, even
+//! if the agent is not running.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::time::Duration;
@@ -12,21 +13,23 @@ use rustix::time::{
 use super::{Phase, Supervisor};
 use crate::error::{Result, ShimError};
 
-/// When a SIGKILL is sent again, and when a file is looked at again that could not be read as it was exchanged.
+/// Interval at which an expired lease is checked again and SIGKILL is resent. This also covers a lease file that could
+/// not be read while it was being replaced.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// The lease that the container runs by.
+/// Watches the lease that the container requires in order to run.
 pub struct Watch {
     lease: Lease,
-    /// Goes off when the lease may have ended, also right after the machine has slept.
+    /// A timerfd that fires when the lease may have expired. It uses the boot-time clock, so it also fires right after
+    /// a suspend.
     timer: OwnedFd,
 }
 
 impl Watch {
-    /// Keeps to this one.
+    /// Starts watching `lease`.
     ///
     /// # Errors
-    /// If there are no descriptors left.
+    /// Fails if the process has run out of file descriptors.
     pub fn new(lease: Lease) -> Result<Self> {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
         let timer = timer.map_err(ShimError::system("make a timer"))?;
@@ -39,22 +42,22 @@ impl Watch {
         self.timer.as_raw_fd()
     }
 
-    /// When the container is killed if the lease is not renewed.
+    /// Returns the boot time at which the container is killed unless the lease is renewed.
     fn end(&self) -> Duration {
         let text = std::fs::read_to_string(&self.lease.file).unwrap_or_default();
         parse_lease(&text).map_or(Duration::ZERO, |until| until + self.lease.grace)
     }
 
     fn wake_at(&self, at: Duration) {
-        // Zero would switch the timer off.
+        // A zero value would disarm the timer.
         let at = at.max(Duration::from_nanos(1));
         let at = Timespec { tv_sec: at.as_secs().cast_signed(), tv_nsec: at.subsec_nanos().into() };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: at };
-        // Its arguments are in range, which is all that can be wrong.
+        // The call can only fail on out-of-range arguments, and these are in range.
         let _ = timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &once);
     }
 
-    /// Whether it has ended; if not, the timer goes off when it may have.
+    /// Returns whether the lease has expired, and arms the timer for the next check.
     pub fn is_over(&self) -> bool {
         let (now, end) = (now(), self.end());
         self.wake_at(if end > now { end } else { now + AGAIN });
@@ -68,7 +71,7 @@ fn now() -> Duration {
 }
 
 impl Supervisor {
-    /// The timer of the lease has gone off.
+    /// Handles the lease timer by killing the container if the lease has expired.
     pub(super) fn keep_to_lease(&mut self) {
         if !self.lease.as_ref().is_some_and(Watch::is_over) || matches!(self.phase, Phase::Ended) {
             return;

@@ -1,4 +1,4 @@
-//! What clients ask, and the answers.
+//! Handles client requests on the control socket.
 
 use model::shim::frame::{self, Frame, Kind};
 use model::shim::{ErrorClass, PROTOCOL_VERSION, Reply, Request, State, Status};
@@ -8,7 +8,8 @@ use super::{Phase, Supervisor};
 use crate::error::{Result, ShimError};
 
 impl Supervisor {
-    /// Handles every whole frame that a client has sent, until its process wants no more input.
+    /// Handles every complete frame that a client has sent. Stops early if the client's process cannot accept more
+    /// input.
     pub(super) fn serve(&mut self, id: u64) {
         let Some(input) = self.client(id).map(super::Client::take_input) else { return };
         let mut taken = 0;
@@ -34,7 +35,8 @@ impl Supervisor {
         let failure = self.failure_of(error);
         let Some(client) = self.client(id) else { return };
         client.reply(&Reply::Error(failure));
-        // What follows broken framing or an unknown version can't be understood; other mistakes leave the connection whole.
+        // After a framing or version error, the rest of the stream cannot be parsed. Other errors leave the connection
+        // usable.
         let beyond_repair =
             matches!(error, ShimError::Frame(_) | ShimError::ProtocolVersion { .. } | ShimError::Message(_));
         if beyond_repair || client.role == Role::New && error.class() == ErrorClass::Protocol {
@@ -71,7 +73,7 @@ impl Supervisor {
         self.clients.iter().find(|client| client.id == id).map_or(Role::New, |client| client.role)
     }
 
-    /// The direct reply, if it can be given at once.
+    /// Executes `request`. Returns the reply, or `None` if the reply is sent later.
     fn decide(&mut self, id: u64, request: Request) -> Result<Option<Reply>> {
         let role = self.role(id);
         if role == Role::New && !matches!(request, Request::Hello { .. }) {
@@ -164,11 +166,11 @@ impl Supervisor {
         if all {
             self.cgroup.signal(signal);
         } else {
-            // The process is our unreaped child, so its number can't have been given to another.
+            // The process is an unreaped child of the shim, so its PID cannot have been reused.
             crate::cgroup::send(self.pid, signal);
         }
         if self.paused && signal == libc::SIGKILL {
-            // On cgroup v1 a frozen process dies only once thawed.
+            // On cgroup v1 a frozen process dies only once it is thawed.
             self.cgroup.set_frozen(false)?;
             self.paused = false;
         }

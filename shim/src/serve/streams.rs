@@ -1,4 +1,5 @@
-//! The container's standard streams: pipes or a terminal, the log behind them, and the bytes that clients send in.
+//! The container's standard streams: creates the pipes or terminal, forwards output to the log and to clients, and
+//! buffers client input.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -16,41 +17,42 @@ use crate::log::Stream;
 use crate::runtime::ProcessIo;
 use crate::terminal;
 
-/// A client's input beyond this isn't read until the process has taken some.
+/// Bytes of buffered input after which the shim stops reading from a client until the process consumes some.
 pub const INPUT_LIMIT: usize = 256 * 1024;
-/// What a pipe is made to hold once its 64 KiB have been found full: each turn moves more then.
+/// The capacity to which a pipe is grown once its default 64 KiB fill up, so that each loop iteration moves more data.
 pub const PIPE_SIZE: usize = 256 * 1024;
-/// What a pipe holds unless it is told otherwise. (pipe(7))
+/// The default capacity of a pipe (pipe(7)).
 const FULL_PIPE: usize = 64 * 1024;
-/// Ctrl-D: what ends input on a terminal.
+/// Ctrl-D, which signals end of input on a terminal.
 const END_OF_TRANSMISSION: u8 = 4;
 
 /// The shim's ends of a process's streams.
 pub enum ContainerIo {
-    /// Pipes; no standard input if it is `/dev/null`.
+    /// Pipes for the standard streams.
     Pipes {
-        /// Writing end of standard input.
+        /// The write end of standard input. `None` if the process has no input.
         stdin: Option<OwnedFd>,
-        /// Reading end of standard output.
+        /// The read end of standard output.
         stdout: OwnedFd,
-        /// Reading end of standard error.
+        /// The read end of standard error.
         stderr: OwnedFd,
     },
-    /// A terminal, whose master comes with the process.
+    /// A terminal. Its master is received when the process is launched.
     Terminal,
 }
 
-/// Makes the streams of a process: its side and ours.
+/// Creates the standard streams of a process. Returns the process's ends and the shim's ends.
 ///
 /// # Errors
-/// If there are no descriptors left.
+/// Fails if the shim has run out of file descriptors.
 pub fn make(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) -> Result<(ProcessIo, ContainerIo)> {
     if terminal {
         return Ok((ProcessIo::Terminal, ContainerIo::Terminal));
     }
     let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(ShimError::system("make a pipe"));
     let (their_stdin, our_stdin) = match stdin {
-        // crun gives whatever it finds there to the container's user, and /dev/null is the host's: an empty pipe ends as soon.
+        // crun changes the owner of stdin to the container's user, so it must not get the host's /dev/null. An empty
+        // pipe also gives end of file immediately.
         StdinMode::Null if runtime.is_some() => (pipe()?.0, None),
         StdinMode::Null => {
             let null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
@@ -68,20 +70,16 @@ pub fn make(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) -> Result<
     Ok((process, ContainerIo::Pipes { stdin: our_stdin, stdout, stderr }))
 }
 
-/// Output still open.
+/// The output streams of a process that are still open.
 pub struct Output {
-    /// Standard output, or the terminal's master.
+    /// Standard output, or the terminal master.
     pub stdout: Option<OwnedFd>,
-    /// Standard error.
     pub stderr: Option<OwnedFd>,
-    /// Whether `stdout` is a terminal's master.
+    /// Whether `stdout` is a terminal master.
     pub is_terminal: bool,
 }
 
-/// Turns our ends into non-blocking sources and a sink.
-///
-/// # Errors
-/// If a descriptor can't be prepared.
+/// Converts the shim's ends of the streams to non-blocking outputs and an input sink.
 pub fn connect(io: ContainerIo, master: Option<OwnedFd>, size: Option<TerminalSize>) -> Result<(Output, Option<Sink>)> {
     let is_terminal = matches!(io, ContainerIo::Terminal);
     let (stdin, stdout, stderr) = match (io, master) {
@@ -104,7 +102,7 @@ pub fn connect(io: ContainerIo, master: Option<OwnedFd>, size: Option<TerminalSi
     Ok((Output { stdout, stderr, is_terminal }, sink))
 }
 
-/// Standard input of a process: takes what the process is ready for and keeps the rest.
+/// The standard input of a process. Writes what the process accepts and buffers the rest.
 pub struct Sink {
     fd: std::fs::File,
     pending: Backlog,
@@ -114,7 +112,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Queues `bytes` and writes what goes. Returns whether the sink lives on.
+    /// Writes `bytes` and buffers what cannot be written immediately. Returns whether the sink is still open.
     pub fn push(&mut self, bytes: &[u8]) -> bool {
         if self.closing || self.has_pending() {
             if !self.closing {
@@ -129,7 +127,8 @@ impl Sink {
         true
     }
 
-    /// Writes what goes of `bytes`; `None`: nobody reads any more.
+    /// Writes as much of `bytes` as possible without blocking and returns the count. Returns `None` if the reader has
+    /// closed its end.
     fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut count = 0;
         while count < bytes.len() {
@@ -140,7 +139,7 @@ impl Sink {
                     if self.grown || self.is_terminal {
                         break;
                     }
-                    // Without the right to, the pipe stays as it is.
+                    // Without the required privilege, the pipe keeps its size.
                     self.grown = true;
                     let _ = fcntl_setpipe_size(&self.fd, PIPE_SIZE);
                 }
@@ -150,7 +149,8 @@ impl Sink {
         Some(count)
     }
 
-    /// Closes after what is queued. Returns whether the sink lives on.
+    /// Closes the input once the buffered bytes are written. On a terminal, sends Ctrl-D instead. Returns whether the
+    /// sink is still open.
     pub fn close(&mut self) -> bool {
         if self.is_terminal {
             return self.push(&[END_OF_TRANSMISSION]);
@@ -159,64 +159,64 @@ impl Sink {
         self.flush()
     }
 
-    /// Writes what goes. Returns whether the sink lives on.
+    /// Writes as much buffered input as possible without blocking. Returns whether the sink is still open.
     pub fn flush(&mut self) -> bool {
         backlog::flush(&mut self.pending, &mut self.fd).is_ok() && (self.has_pending() || !self.closing)
     }
 
-    /// Gives memory back.
+    /// Frees unused buffer capacity.
     pub fn trim(&mut self) {
         self.pending.shrink_to_fit();
     }
 
-    /// Whether it has more than it should.
+    /// Returns whether the buffer has reached [`INPUT_LIMIT`].
     pub fn is_full(&self) -> bool {
         self.pending.len() >= INPUT_LIMIT
     }
 
-    /// Whether it waits for the process to read.
+    /// Returns whether buffered input is waiting for the process to read it.
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// For poll.
+    /// Returns the file descriptor, for polling.
     pub fn raw(&self) -> RawFd {
         self.fd.as_raw_fd()
     }
 }
 
-/// What reading a source gave.
+/// The result of a non-blocking read.
 pub enum Got {
-    /// This many bytes at the start of the buffer.
+    /// This many bytes were read into the start of the buffer.
     Bytes(usize),
-    /// Nothing now.
+    /// No data is available yet.
     Nothing,
-    /// Nothing ever again.
+    /// The stream has ended.
     End,
 }
 
-/// Reads once.
+/// Reads once from `fd` without blocking. Grows the pipe if it was full.
 pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> Got {
     loop {
         match rustix::io::read(fd.as_fd(), &mut *buffer) {
             Ok(0) => return Got::End,
             Ok(count) => {
                 if count == FULL_PIPE {
-                    // Without the right to, or for a terminal, it stays as it is.
+                    // This fails harmlessly for a terminal or without the required privilege.
                     let _ = fcntl_setpipe_size(fd.as_fd(), PIPE_SIZE);
                 }
                 return Got::Bytes(count);
             }
             Err(rustix::io::Errno::INTR) => {}
             Err(rustix::io::Errno::AGAIN) => return Got::Nothing,
-            // A terminal whose last process closed it says EIO.
+            // A terminal master returns EIO once the last process has closed the terminal.
             Err(_) => return Got::End,
         }
     }
 }
 
 impl Supervisor {
-    /// Reads the container's output once, logs it and passes it on.
+    /// Reads one chunk of the container's output, logs it and sends it to attached clients.
     pub(super) fn pump(&mut self, stream: Stream) {
         self.buffer.resize(CHUNK, 0);
         let source = match stream {
@@ -256,14 +256,14 @@ impl Supervisor {
         }
     }
 
-    /// Closes the output whatever may still come.
+    /// Closes both output streams, discarding any further output.
     pub(super) fn close_output(&mut self) {
         for stream in [Stream::Stdout, Stream::Stderr] {
             self.end_output(stream);
         }
     }
 
-    /// The terminal's master, for resizing.
+    /// Resizes the container's terminal.
     pub(super) fn resize(&self, size: TerminalSize) -> Result<()> {
         match &self.output.stdout {
             Some(master) if self.output.is_terminal => terminal::resize(master, size),
@@ -271,7 +271,7 @@ impl Supervisor {
         }
     }
 
-    /// Gives a client's bytes to the container.
+    /// Writes input from a client to the container's standard input.
     pub(super) fn feed_container(&mut self, bytes: &[u8]) {
         if let Some(sink) = &mut self.input
             && !sink.push(bytes)
@@ -289,7 +289,7 @@ impl Supervisor {
         }
     }
 
-    /// Descriptor numbers of the container's output, for poll.
+    /// Returns the file descriptors of the container's output, for polling.
     pub(super) fn output_fds(&self) -> [Option<RawFd>; 2] {
         [self.output.stdout.as_ref().map(raw), self.output.stderr.as_ref().map(raw)]
     }

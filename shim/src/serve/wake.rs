@@ -1,4 +1,4 @@
-//! One turn of the loop: what to poll, and whom to call for what is ready.
+//! One iteration of the event loop: builds the poll set and dispatches the ready events.
 
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::bypass::Bypass;
 use super::{Supervisor, raw};
 use crate::log::Stream;
 
-/// Whose descriptor it is.
+/// Identifies the owner of a polled file descriptor.
 #[derive(Debug, Clone, Copy)]
 enum Source {
     Start,
@@ -27,11 +27,11 @@ enum Source {
 }
 
 impl Supervisor {
-    /// Waits for something to happen, at most for `patience`, and deals with all that did.
+    /// Waits up to `timeout` for events and handles all that are ready.
     pub(super) fn turn(&mut self, patience: Option<Duration>) {
         let (mut polled, sources) = self.interests();
         let millis = patience.map_or(-1, |patience| i32::try_from(patience.as_millis()).unwrap_or(i32::MAX));
-        // SAFETY: the vector is valid for its length; poll(2) only writes its `revents`.
+        // SAFETY: the vector is valid for its length, and poll(2) only writes the `revents` fields.
         let ready = unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, millis) };
         if ready == 0 && self.ended.is_none() && self.execs.iter().all(super::Exec::is_alive) {
             self.release_buffers();
@@ -55,11 +55,12 @@ impl Supervisor {
             polled.push(libc::pollfd { fd, events, revents: 0 });
             sources.push(source);
         };
-        // Starts come before outputs and outputs before exits, so that everything is told in order.
+        // Poll starts before output and output before exits, so that clients receive events in order.
         if let Some(reader) = &self.outcome {
             add(raw(reader), libc::POLLIN, Source::Start);
         }
-        // A container waits for its log, but its end doesn't; and for clients that have to get everything.
+        // Pause the output while the log queue is full (unless the container has exited) or a lossless client is
+        // behind.
         let waits = self.ended.is_none() && self.log.as_ref().is_some_and(crate::log::Log::is_full)
             || self.clients.iter().any(super::Client::holds_output);
         for (fd, stream) in self.output_fds().into_iter().zip([Stream::Stdout, Stream::Stderr]) {
@@ -115,7 +116,7 @@ impl Supervisor {
             Source::ExecOutput(id, stream) => self.pass_exec(id, stream, events & libc::POLLHUP != 0),
             Source::ExecRoom(id, stream) => {
                 self.pass_exec(id, stream, false);
-                // Standard output is asked first, and would take all the room that a slow reader makes.
+                // Standard output is polled first and would starve standard error when the reader is slow.
                 if matches!(stream, Stream::Stdout) {
                     self.pass_exec(id, Stream::Stderr, false);
                 }
@@ -132,14 +133,14 @@ impl Supervisor {
                 self.serve_unthrottled();
             }
             Source::Listener => self.accept(),
-            // It is advanced in every turn.
+            // The log is advanced in every iteration anyway.
             Source::Log => {}
             Source::Lease => self.keep_to_lease(),
             Source::Client(id) => self.wake_client(id, events),
         }
     }
 
-    /// Frames that waited for a process to read may be waiting in buffers, where poll doesn't see them.
+    /// Handles frames that were buffered while a client was throttled, because poll does not report them.
     fn serve_unthrottled(&mut self) {
         let ids: Vec<u64> = self.clients.iter().map(|client| client.id).collect();
         for id in ids {
@@ -162,7 +163,7 @@ impl Supervisor {
         while let Ok(Some(info)) = self.signals.read_signal() {
             children |= i32::try_from(info.ssi_signo) == Ok(libc::SIGCHLD);
         }
-        // The others (TERM, INT, HUP, …) don't end a shim: only its container does.
+        // Other signals (SIGTERM, SIGINT, SIGHUP, …) are ignored. A shim exits only when its container does.
         if children {
             self.reap();
         }

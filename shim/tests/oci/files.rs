@@ -1,4 +1,4 @@
-//! Its files: mounts, devices, what is hidden.
+//! The container's file system: mounts, devices, and masked and read-only paths.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -122,7 +122,7 @@ fn run(program: &str, args: &[&str], path: &Path) {
     assert!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Has the directory `shared` of the bundle in the place of /dev, and a file system below it.
+/// Binds the bundle's `shared` directory at `/dev` and mounts a tmpfs below it.
 fn with_hosts_devices(config: &mut Value) {
     let dev = json!({"destination": "/dev", "type": "bind", "source": "SHARED", "options": ["rbind"]});
     let shm = json!({"destination": "/dev/shm", "type": "tmpfs", "source": "shm", "options": ["mode=700"]});
@@ -167,7 +167,7 @@ fn what_the_host_mounts_later() {
     )]);
 }
 
-/// A directory that is a shared mount while this lives.
+/// Turns a directory into a shared mount until this guard is dropped.
 struct SharedMount(PathBuf);
 
 impl SharedMount {
@@ -185,7 +185,7 @@ impl Drop for SharedMount {
     }
 }
 
-/// A container with the directory `shared` of its bundle bound to /s, where host and container see each other's mounts.
+/// Returns a container that has the bundle's `shared` directory bound at `/s` with `rshared` propagation.
 fn sharing(script: &str) -> (Sandbox, PathBuf) {
     let bind = json!({"destination": "/s", "type": "bind", "source": "SHARED", "options": ["rbind", "rshared"]});
     let mut sandbox = sandbox(&row("rshared", mount(bind), script, ""));
@@ -216,7 +216,7 @@ fn mounts_below_a_shared_bind_are_seen_on_both_sides() {
     std::fs::write(shared.join("hosts/y"), "").unwrap();
     sandbox.wait();
     assert_eq!(sandbox.output(), "seen\n");
-    // What the container has unmounted with its end, the host keeps.
+    // The mounts stay on the host after the container exits.
     assert!(shared.join("own/x").exists() && shared.join("hosts/y").exists());
 
     let within = json!({"destination": "/s/own", "type": "tmpfs", "source": "tmpfs"});

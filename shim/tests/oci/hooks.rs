@@ -1,20 +1,21 @@
-//! Hooks: when they run, with what, and what their failure does.
+//! OCI hooks: when they run, what they receive, and how failures are handled.
 
 use serde_json::{Value, json};
 
 use crate::{Change, hold, refuse, row};
 
-/// Waits for what a hook has to say.
+/// A shell script that waits for a hook's output and prints it.
 pub const HOOK: &str = "for i in $(seq 200); do test -s /s/hook && break; sleep 0.05; done; cat /s/hook";
 
-/// A program of the host's shell in the place of a hook; what it leaves is at /s in the container.
+/// Returns a configuration change that adds the shell script `script` as a hook of type `kind`. Files that it writes to
+/// `SHARED` appear at `/s` in the container.
 pub fn hook(kind: &'static str, script: impl std::fmt::Display) -> impl Fn(&mut Value) {
     move |config| {
         let mounts = config["mounts"].as_array_mut().unwrap();
         if !mounts.iter().any(|mount| mount["destination"] == "/s") {
             mounts.push(json!({"destination": "/s", "type": "bind", "source": "SHARED", "options": ["rbind"]}));
         }
-        // Who does not take what it is told may end crun with a broken pipe.
+        // A hook that does not read the state from stdin can kill crun with SIGPIPE.
         let script = format!("state=$(cat); {script}");
         let hook = json!({"path": "/bin/sh", "args": ["sh", "-c", script], "env": ["A=b c"]});
         match config["hooks"][kind].as_array_mut() {

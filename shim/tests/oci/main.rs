@@ -1,5 +1,5 @@
-//! Obligations of the OCI runtime specification: what the process sees for what the configuration says. Every row runs under
-//! crun first, which shows that the row is right, and then under the shim with the same bundle.
+//! OCI runtime spec conformance tests: each case checks what the process sees for a given configuration. Every case
+//! runs under crun first, to validate the expectation, and then under the shim with the same bundle.
 #![allow(clippy::unwrap_used)]
 
 mod files;
@@ -16,10 +16,10 @@ use rustix::fs::FileType;
 use serde_json::{Value, json};
 use support::Sandbox;
 
-/// What makes a row's configuration of the usual one.
+/// A function that modifies the default configuration for a test case.
 type Change = Box<dyn Fn(&mut Value)>;
 
-/// One obligation.
+/// A test case for one requirement of the OCI runtime spec.
 struct Row {
     name: &'static str,
     change: Change,
@@ -36,7 +36,7 @@ fn row(
     Row { name, change: Box::new(change), script: script.into(), expected: expected.into() }
 }
 
-/// The row's bundle.
+/// Creates the bundle for a test case.
 fn sandbox(row: &Row) -> Sandbox {
     let mut sandbox = Sandbox::new(&["sh", "-c", &row.script]);
     std::fs::create_dir(sandbox.path().join("shared")).unwrap();
@@ -50,15 +50,15 @@ fn sandbox(row: &Row) -> Sandbox {
     sandbox
 }
 
-/// What the process prints under crun, with its exit code.
+/// Runs a test case under crun and returns its output followed by `=` and the exit code.
 fn crun(row: &Row) -> String {
     let mut sandbox = sandbox(row);
     sandbox.config["root"]["path"] = json!(sandbox.path().join("lower"));
     sandbox.write();
-    // Debian's crun knows no hybrid cgroups: it gets to see those of v1 only.
+    // Debian's crun does not support hybrid cgroups, so expose only the v1 hierarchies.
     let script = "umount /sys/fs/cgroup/unified 2>/dev/null; exec crun --cgroup-manager cgroupfs \"$@\"";
     let output = Command::new("unshare")
-        // It sees what the host mounts later, as the shim does.
+        // Let crun receive the host's later mounts, as the shim does.
         .args(["--mount", "--propagation", "slave", "sh", "-c", script, "sh", "--root"])
         .arg(sandbox.path().join("crun"))
         .args(["run", "--bundle"])
@@ -72,12 +72,12 @@ fn crun(row: &Row) -> String {
     format!("{text}{error}{}={}", left_outside(&sandbox), output.status.code().unwrap())
 }
 
-/// What a hook has written after the container's end.
+/// Returns the output that a hook wrote after the container exited.
 fn left_outside(sandbox: &Sandbox) -> String {
     std::fs::read_to_string(sandbox.path().join("shared/after")).unwrap_or_default()
 }
 
-/// The same under the shim.
+/// Runs a test case under the shim and returns its output followed by `=` and the exit code.
 fn shim(row: &Row) -> String {
     let mut sandbox = sandbox(row);
     let code = match sandbox.launch() {
@@ -94,7 +94,7 @@ fn shim(row: &Row) -> String {
     format!("{}{}{}={code}", of("stdout"), of("stderr"), left_outside(&sandbox))
 }
 
-/// Configurations with which no container may come to be: neither crun nor the shim executes anything.
+/// Asserts that crun and the shim both reject each configuration without running the command.
 fn refuse(changes: Vec<(&'static str, Change)>) {
     for (name, change) in changes {
         let row = Row { name, change, script: "echo ran".into(), expected: String::new() };

@@ -1,4 +1,4 @@
-//! What must be an error.
+//! Operations and configurations that the OCI runtime spec requires to fail.
 
 use std::process::{Command, Stdio};
 
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use crate::support::Sandbox;
 use crate::{Change, mount, refuse, set};
 
-/// Operations that the specification has end in an error and change nothing, in their order. A bundle is the shim's id; deleting is
-/// what is done when a shim is gone.
+/// The operations that must fail without side effects according to the spec, in test order. For the shim, the bundle
+/// acts as the container ID, and `--cleanup` acts as `delete`.
 const MISTAKES: &str = "start of what runs\ncreate with a used id\ndelete of what runs\nstate of what is not there\nkill of what has ended\n";
 
-/// Which of them crun refuses, and whether the process went on until it was killed.
+/// Returns the invalid operations that crun rejects. Also checks that the container keeps running until it is killed.
 fn crun_mistakes() -> String {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
     sandbox.config["root"]["path"] = json!(sandbox.path().join("lower"));
@@ -67,7 +67,7 @@ fn operations_out_of_turn_are_errors_and_change_nothing() {
     let other = Sandbox::new(&["true"]);
     let socket = other.path().join(model::shim::SOCKET_FILE);
     note(std::os::unix::net::UnixStream::connect(socket).is_err(), "state of what is not there");
-    // It went on all the while.
+    // The container kept running throughout.
     assert!(matches!(client.ask(&Request::Kill { signal: 9, all: false }), Reply::Ok));
     sandbox.wait();
     assert_eq!(sandbox.record().exit_code, 137);

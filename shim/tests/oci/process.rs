@@ -1,4 +1,4 @@
-//! The process: its user, limits, privileges.
+//! The container process: user, resource limits and privileges.
 
 use serde_json::{Value, json};
 

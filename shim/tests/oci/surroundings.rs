@@ -1,4 +1,4 @@
-//! Its surroundings: namespaces, limits, and what is not for the runtime.
+//! Namespaces, resource limits, and properties that the runtime must ignore.
 
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ fn namespaces() {
 
 #[test]
 fn resources() {
-    // What the first process's cgroups say, v1's or v2's, seen from outside.
+    // Read the limits of the init process's cgroups (v1 or v2) from the host.
     let limits = r#"
         pid=$(echo "$state" | grep -oE '"pid" *: *[0-9]+' | grep -oE '[0-9]+')
         in_group() { echo "/sys/fs/cgroup/$1$(grep "^[0-9]*:$1:" "/proc/$pid/cgroup" | cut -d: -f3)/$2"; }

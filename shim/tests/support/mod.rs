@@ -1,4 +1,4 @@
-//! A bundle with a busybox root file system, a shim that runs it, and a client of its socket.
+//! Test helpers: a bundle with a busybox root file system, a shim that runs it, and a client for the shim's socket.
 #![allow(dead_code, clippy::unwrap_used)]
 
 use std::fs;
@@ -127,7 +127,7 @@ impl Sandbox {
         self.children.last().unwrap().id()
     }
 
-    /// Waits for the shim's end; its code.
+    /// Waits for the shim to exit and returns its exit code.
     pub fn wait(&mut self) -> i32 {
         let child = self.children.last_mut().unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -150,14 +150,14 @@ impl Sandbox {
         serde_json::from_slice(&fs::read(self.path().join(EXIT_FILE)).unwrap()).unwrap()
     }
 
-    /// Runs to the end.
+    /// Runs the container to completion and returns its exit record.
     pub fn run(&mut self) -> ExitRecord {
         self.started();
         assert_eq!(self.wait(), 0);
         self.record()
     }
 
-    /// The log's lines: stream and text.
+    /// Returns the log entries as pairs of stream name and text.
     pub fn log(&self) -> Vec<(String, String)> {
         let text = fs::read_to_string(&self.spec.log.path).unwrap_or_default();
         text.lines()
@@ -188,7 +188,7 @@ impl Sandbox {
         Client { stream, buffer: Vec::new() }
     }
 
-    /// Cgroup directories of this sandbox that exist.
+    /// Returns the existing cgroup directories of this sandbox.
     pub fn cgroups(&self) -> Vec<PathBuf> {
         let roots = fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
         roots
@@ -304,7 +304,7 @@ impl Client {
         self.reply()
     }
 
-    /// Output until the final reply.
+    /// Collects standard output and standard error until the final reply, and returns all three.
     pub fn follow(&mut self) -> (String, String, Reply) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         loop {

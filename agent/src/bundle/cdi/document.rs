@@ -1,47 +1,46 @@
-//! One file of device specifications.
+//! The format of a CDI specification file.
 
 use serde::Deserialize;
 
 use super::{Edits, yaml};
 
-/// More devices, or edits of one kind, than hardware has.
+/// The maximum number of devices, or of edits of one kind. Real hardware stays far below it.
 const MOST: usize = 4096;
-/// The annotation by which several devices have one name for `RUN --device`.
+/// The annotation that groups devices under one class name for `RUN --device`.
 const CLASS: &str = "org.mobyproject.buildkit.device.class";
 
-/// A file. What this version does not know is refused: half of a device's edits are of no use.
+/// A CDI specification file. Unknown fields are rejected, because a device would not work with only some of its edits.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Document {
     cdi_version: String,
-    /// `vendor.com/class`.
+    /// The device kind, as `vendor.com/class`.
     pub kind: String,
-    /// What is said of all its devices.
+    /// Annotations that apply to all devices in the file.
     #[serde(default)]
     annotations: serde_json::Map<String, serde_json::Value>,
     /// The devices of this kind.
     pub devices: Vec<Device>,
-    /// What comes with any of them.
+    /// Edits that apply when any device in the file is requested.
     #[serde(default)]
     pub container_edits: ContainerEdits,
 }
 
-/// A device by name.
+/// A named device in a CDI specification.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
-    /// What follows the `=` of its qualified name.
+    /// The part of the qualified device name after `=`.
     #[serde(deserialize_with = "name")]
     pub name: String,
-    /// What is said of it.
     #[serde(default)]
     annotations: serde_json::Map<String, serde_json::Value>,
-    /// What comes with it.
+    /// Edits that apply when this device is requested.
     #[serde(default)]
     pub container_edits: ContainerEdits,
 }
 
-/// YAML has numbers where people mean names.
+/// Deserializes a device name. Numbers are accepted too, because YAML parses an unquoted `0` as a number.
 fn name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     match serde_json::Value::deserialize(from)? {
         serde_json::Value::String(name) => Ok(name),
@@ -50,7 +49,7 @@ fn name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     }
 }
 
-/// What a container gets.
+/// The changes that a CDI specification makes to a container.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ContainerEdits {
@@ -59,7 +58,7 @@ pub struct ContainerEdits {
     mounts: Vec<Mount>,
     hooks: Vec<Hook>,
     additional_gids: Vec<u32>,
-    /// Links of the host's network, of version 1.1.
+    /// Host network interfaces (CDI 1.1). Not supported.
     net_devices: Vec<serde_json::Value>,
     intel_rdt: Option<serde_json::Value>,
 }
@@ -68,24 +67,22 @@ pub struct ContainerEdits {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct DeviceNode {
-    /// In the container.
+    /// The path in the container.
     pub path: String,
-    /// On the host, if that is another.
+    /// The path on the host, if it differs from `path`.
     pub host_path: Option<String>,
-    /// `b`, `c`, `u` or `p`; absent with the numbers: as on the host.
+    /// The device type: `b`, `c`, `u` or `p`. If the type and numbers are omitted, those of the host device are used.
     #[serde(rename = "type")]
     pub kind: Option<String>,
-    /// Its numbers.
+    /// The major device number.
     pub major: Option<i64>,
-    /// Its numbers.
+    /// The minor device number.
     pub minor: Option<i64>,
-    /// Permission bits.
+    /// The permission bits of the device node.
     pub file_mode: Option<u32>,
-    /// Some of `rwm`.
+    /// The cgroup permissions: any combination of `r`, `w` and `m`.
     pub permissions: Option<String>,
-    /// Owner.
     pub uid: Option<u32>,
-    /// Group.
     pub gid: Option<u32>,
 }
 
@@ -93,41 +90,38 @@ pub struct DeviceNode {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Mount {
-    /// On the host.
     pub host_path: String,
-    /// In the container.
     pub container_path: String,
-    /// As mount(8) takes them.
+    /// Mount options, as in mount(8).
     pub options: Vec<String>,
-    /// `bind`, which is also what nothing means.
+    /// The mount type. Only `bind` is supported, and it is the default.
     #[serde(rename = "type")]
     pub kind: Option<String>,
 }
 
-/// A program of the host.
+/// An OCI hook: a host executable that runs at a point in the container lifecycle.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hook {
-    /// When it is run.
+    /// The lifecycle point at which the hook runs.
     #[serde(rename = "hookName")]
     pub kind: HookKind,
-    /// Absolute path.
+    /// The absolute path of the executable.
     pub path: String,
-    /// Its arguments, its name among them.
+    /// The arguments, including `argv[0]`.
     #[serde(default)]
     pub args: Vec<String>,
-    /// Its environment.
+    /// Environment variables, as `NAME=VALUE`.
     #[serde(default)]
     pub env: Vec<String>,
-    /// Seconds after which it is ended.
+    /// The number of seconds after which the hook is killed.
     #[serde(default)]
     pub timeout: Option<i64>,
 }
 
-/// The moments of the OCI runtime specification.
+/// The hook points defined by the OCI runtime specification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[allow(missing_docs)] // runtime-spec, config.md, "POSIX-platform Hooks"
 pub enum HookKind {
     Prestart,
     CreateRuntime,
@@ -138,16 +132,16 @@ pub enum HookKind {
 }
 
 impl Document {
-    /// Whether a device of this file is of a class that BuildKit knows by its annotation.
+    /// Returns whether `device` belongs to `class` according to BuildKit's device class annotation.
     pub fn is_of_class(&self, device: &Device, class: &str) -> bool {
         let own = device.annotations.get(CLASS).or_else(|| self.annotations.get(CLASS));
         own.is_some_and(|own| own == class)
     }
 
-    /// Reads a file; YAML unless its name ends in `.json`.
+    /// Parses a CDI file as JSON if `path` ends in `.json`, and as YAML otherwise.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a message if the file is malformed, has an unsupported version, or has too many devices.
     pub fn parse(path: &str, text: &str) -> Result<Self, String> {
         let value = match path.ends_with(".json") {
             true => serde_json::from_str(text).map_err(|error| error.to_string())?,
@@ -166,7 +160,7 @@ impl Document {
 }
 
 impl ContainerEdits {
-    /// Adds what it says.
+    /// Validates these edits and appends them to `to`.
     pub(super) fn apply(&self, to: &mut Edits) -> Result<(), String> {
         if !self.net_devices.is_empty() || self.intel_rdt.is_some() {
             return Err("its netDevices and intelRdt are not supported".into());
@@ -203,7 +197,7 @@ impl ContainerEdits {
         to.devices.extend(self.device_nodes.iter().cloned());
         to.mounts.extend(self.mounts.iter().cloned());
         to.hooks.extend(self.hooks.iter().cloned());
-        // Group 0 would be root's: CDI says to leave it out.
+        // The CDI specification says to ignore GID 0, which is root's group.
         to.groups.extend(self.additional_gids.iter().copied().filter(|gid| *gid != 0));
         match [to.env.len(), to.devices.len(), to.mounts.len(), to.hooks.len()].iter().any(|length| *length > MOST) {
             true => Err(format!("with it the container would get more than {MOST} edits")),

@@ -1,7 +1,10 @@
-//! The Container Device Interface: what a vendor's file says about making a device ready for containers. Pure.
-//! <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>
+//! The Container Device Interface (CDI): vendor files that describe how to expose a device to containers. Pure.
 //!
-//! - [`Document`]: one file, JSON or YAML ([`yaml`]) · [`Registry`]: all of a node · [`Edits`]: what requests come to
+//! See <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
+//!
+//! - [`Document`]: one specification file, in JSON or YAML ([`yaml`])
+//! - [`Registry`]: all specification files on a node
+//! - [`Edits`]: the container changes that device requests resolve to
 
 mod document;
 mod yaml;
@@ -15,45 +18,45 @@ use crate::Result;
 
 pub use document::{DeviceNode, Document, Hook, HookKind, Mount};
 
-/// What `--gpus` is answered with.
+/// The CDI device kind that `--gpus` resolves to.
 const GPU_KIND: &str = "nvidia.com/gpu";
-/// The name by which a file gives all its devices.
+/// The device name that stands for all devices of a kind.
 const ALL: &str = "all";
 
-/// Every document of a node. Later ones are from directories that stand above the earlier ones'.
+/// All CDI specifications on a node. Files from later directories take precedence.
 #[derive(Debug, Default)]
 pub struct Registry {
     documents: Vec<Placed>,
-    /// Files that cannot be used, and why.
+    /// One error message for each file that could not be loaded.
     broken: Vec<String>,
 }
 
 #[derive(Debug)]
 struct Placed {
-    /// The number of its directory.
+    /// The index of the file's directory. Higher indexes take precedence.
     directory: usize,
     path: String,
     document: Document,
 }
 
-/// What a container gets with its devices.
+/// The changes that CDI devices make to a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Edits {
-    /// Variables, `NAME=VALUE`.
+    /// Environment variables, as `NAME=VALUE`.
     pub env: Vec<String>,
-    /// Devices.
+    /// Device nodes to create.
     pub devices: Vec<DeviceNode>,
-    /// Files and directories of the host.
+    /// Host files and directories to mount.
     pub mounts: Vec<Mount>,
-    /// Programs of the host to run.
+    /// Hooks to run on the host.
     pub hooks: Vec<Hook>,
-    /// Groups beside the user's own.
+    /// Supplementary groups in addition to the user's own.
     pub groups: Vec<u32>,
 }
 
 impl Registry {
-    /// Adds a file of directory number `directory`. One that makes no sense is remembered as such: only who asks for a
-    /// device need know.
+    /// Parses and adds a file from the directory with index `directory`. A parse error is recorded, and reported only
+    /// if a device lookup fails later.
     pub fn add(&mut self, directory: usize, path: String, text: &str) {
         match Document::parse(&path, text) {
             Ok(document) => self.documents.push(Placed { directory, path, document }),
@@ -61,15 +64,15 @@ impl Registry {
         }
     }
 
-    /// Remembers a file that could not be read.
+    /// Records the error for a file that could not be read.
     pub fn add_broken(&mut self, reason: String) {
         self.broken.push(reason);
     }
 
-    /// What the requests come to.
+    /// Resolves device requests to container edits.
     ///
     /// # Errors
-    /// Which device there is none of, or two of, or what of it Orca cannot give.
+    /// Fails if a device is unknown, is defined twice, or needs an edit that Orca does not support.
     pub fn edits(&self, requests: &[DeviceRequest]) -> Result<Edits> {
         let mut edits = Edits::default();
         let mut whole = BTreeMap::new();
@@ -77,7 +80,7 @@ impl Registry {
             for name in self.names(request)? {
                 let (place, device) = self.find(&name)?;
                 let document = &self.documents[place].document;
-                // What a file says of all its devices comes once, before the first of them.
+                // Apply a file's common edits once, before its first device.
                 if whole.insert(place, ()).is_none() {
                     document.container_edits.apply(&mut edits).map_err(|reason| refused("device", &name, reason))?;
                 }
@@ -90,7 +93,10 @@ impl Registry {
         Ok(edits)
     }
 
-    /// The qualified names that `RUN --device` means: without a name the first of a kind, with `*` all, else a device or those of a class.
+    /// Resolves a `RUN --device` argument to qualified device names.
+    ///
+    /// A kind alone selects its first device, and the name `*` selects all of its devices. Any other name selects a
+    /// device or a device class.
     pub fn chosen(&self, wanted: &str) -> Vec<String> {
         let (kind, name) = wanted.split_once('=').unwrap_or((wanted, ""));
         let mut found = self.of_kind(kind);
@@ -107,7 +113,7 @@ impl Registry {
         found.into_iter().map(|name| format!("{kind}={name}")).collect()
     }
 
-    /// The qualified names that a request means.
+    /// Resolves a device request to qualified device names.
     fn names(&self, request: &DeviceRequest) -> Result<Vec<String>> {
         let told = || match (request.device_ids.as_slice(), request.count) {
             ([], -1) => ALL.to_owned(),
@@ -139,7 +145,7 @@ impl Registry {
         }
     }
 
-    /// Names of the devices of a kind, each once.
+    /// Returns the sorted, unique names of the devices of a kind.
     fn of_kind(&self, kind: &str) -> Vec<&str> {
         let documents = self.documents.iter().filter(|placed| placed.document.kind == kind);
         let mut names: Vec<&str> =
@@ -149,7 +155,8 @@ impl Registry {
         names
     }
 
-    /// The document and the device in it. Of several directories the last counts; two files of one contradict each other.
+    /// Returns the document index and device index for a qualified name. The last directory wins. Two definitions in
+    /// the same directory are an error.
     fn find(&self, qualified: &str) -> Result<(usize, usize)> {
         let (kind, name) = qualified.split_once('=').unwrap_or((qualified, ""));
         let mut found: Vec<(usize, usize)> = Vec::new();
@@ -187,7 +194,7 @@ impl Registry {
     }
 }
 
-/// GPUs by id, by number, or all.
+/// Selects GPUs by ID, by count, or all of them, and returns their qualified names.
 fn gpus(request: &DeviceRequest, devices: &[&str]) -> Result<Vec<String>, String> {
     let qualified = |name: &str| format!("{GPU_KIND}={name}");
     if !request.device_ids.is_empty() {

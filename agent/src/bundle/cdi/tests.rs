@@ -86,7 +86,7 @@ fn what_cannot_be_had_is_named() {
     fails(&files, DeviceRequest { options: [("a".into(), "b".into())].into(), ..gpu(1, &[]) }, &["device option"]);
     let twice = registry(&[(0, "/a.yaml", GPU), (0, "/b.yaml", GPU)]);
     fails(&twice, gpu(0, &["0"]), &["both /a.yaml and /b.yaml"]);
-    // A directory that stands above has the last word.
+    // A later directory takes precedence.
     let above = registry(&[(0, "/a.yaml", GPU), (1, "/b.yaml", &GPU.replace("nvidia0", "other"))]);
     assert_eq!(paths(&above.edits(&[gpu(0, &["0"])]).unwrap()), ["/dev/other"]);
 }

@@ -1,19 +1,19 @@
-//! YAML as vendors' tools write it, to JSON: no anchors, no tags, one document.
+//! Converts the YAML subset that vendor tools generate to JSON: a single document without anchors or tags.
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
-/// Deeper and larger than any device specification.
+/// Limits on nesting depth and node count. Both are far above any real CDI specification.
 const DEPTH: usize = 32;
 const NODES: usize = 200_000;
 
-/// A collection whose end hasn't come yet.
+/// A sequence or mapping that is still being parsed.
 enum Frame {
     List(Vec<Value>),
     Map(Map<String, Value>, Option<String>),
 }
 
-/// Reads the first document.
+/// Parses the first YAML document in `text`.
 pub fn parse(text: &str) -> Result<Value, String> {
     let mut parser = Parser::new_from_str(text);
     let mut stack: Vec<Frame> = Vec::new();
@@ -71,7 +71,8 @@ pub fn parse(text: &str) -> Result<Value, String> {
     Err("there is nothing in it".into())
 }
 
-/// YAML 1.2's core schema, and octal modes with a leading zero as Go's library reads them.
+/// Parses an unquoted scalar using the YAML 1.2 core schema. As in Go's YAML library, a leading zero marks an octal
+/// number.
 fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,

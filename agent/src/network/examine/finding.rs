@@ -1,4 +1,4 @@
-//! What of the way between containers is broken, and what to do about it. Pure.
+//! Turns observations of the network into `network doctor` findings and advice. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -9,16 +9,16 @@ use net::peers::PeerState;
 use net::plan::{AttachmentPlan, Difference, Family};
 use net::probe::Echo;
 
-/// One stretch of the way, and how it is.
+/// The result of checking one hop on the path between containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// What kind of stretch.
+    /// The kind of hop, such as `kernel`, `mesh` or `port`.
     pub hop: &'static str,
-    /// Whose: a container, a service, another node's id; empty for the node itself.
+    /// The container name, service name or peer node ID that the finding is about. Empty for the node itself.
     pub of: String,
-    /// How it is.
+    /// A description of the observed state.
     pub what: String,
-    /// What to do; `None`: nothing is wrong.
+    /// How to fix the problem, or `None` if the check passed.
     pub advice: Option<String>,
 }
 
@@ -32,7 +32,8 @@ impl Finding {
     }
 }
 
-/// What the kernel lacks, and what other packet filters refuse: forwarded packets, or clients that nobody has allowed.
+/// Reports differences between the kernel and the plan, and host firewall rules that block forwarded packets or
+/// published ports.
 pub fn of_kernel(differences: &[Difference], warnings: &[String], guarded: Option<String>) -> Vec<Finding> {
     let advice = "it is put right within seconds; if it happens again, `orca events --filter type=daemon` tells when, and whoever \
                   changes it has to leave names that begin with `o` and `orca_` alone";
@@ -47,13 +48,13 @@ pub fn of_kernel(differences: &[Difference], warnings: &[String], guarded: Optio
     all
 }
 
-/// What this node does not carry out of what managers want.
+/// Reports the assignments that this node cannot apply.
 pub fn of_assignments(shortcomings: &[String]) -> impl Iterator<Item = Finding> {
     let advice = "change what it names: a subnet, an address or a port that two want, or the number of tasks";
     shortcomings.iter().map(move |what| Finding::broken("network", "", what, advice))
 }
 
-/// Whether the kernel can remember more connections: of so many it has so many.
+/// Returns a finding if the conntrack table is at least 95% full.
 pub fn of_connections(used: u64, most: u64) -> Option<Finding> {
     let is_full = used >= most - most / 20;
     let what = format!(
@@ -66,7 +67,7 @@ pub fn of_connections(used: u64, most: u64) -> Option<Finding> {
     is_full.then(|| Finding::broken("kernel", "", what, advice))
 }
 
-/// Who answers in the mesh.
+/// Reports whether each mesh peer responds.
 pub fn of_mesh(peers: &BTreeMap<NodeId, model::MeshEnd>, states: &Result<Vec<PeerState>, String>) -> Vec<Finding> {
     let states = match states {
         Ok(states) => states,
@@ -93,22 +94,21 @@ pub fn of_mesh(peers: &BTreeMap<NodeId, model::MeshEnd>, states: &Result<Vec<Pee
     peers.iter().map(finding).collect()
 }
 
-/// A container of this node.
+/// The expected and observed network state of a local container.
 #[derive(Debug)]
 pub struct Member {
-    /// Its name.
     pub name: String,
-    /// Its networks, each with whether there is a way out of it.
+    /// The container's attachments, each with whether the network has external access.
     pub attachments: Vec<(AttachmentPlan, bool)>,
-    /// What it has in its namespace, or why that can't be seen.
+    /// The state found in the container's network namespace, or the error from reading it.
     pub inside: Result<Inside, String>,
-    /// Ports of it that are published.
+    /// The container ports that are published.
     pub ports: BTreeSet<(Protocol, u16)>,
-    /// Its health check fails.
+    /// Whether the container's health check is failing.
     pub is_unhealthy: bool,
 }
 
-/// Its devices, addresses and ways out; who listens; its health.
+/// Checks a container's interfaces, addresses, default routes, listening ports and health.
 pub fn of_member(member: &Member) -> Vec<Finding> {
     let Member { name, attachments, inside, ports, is_unhealthy } = member;
     let inside = match inside {
@@ -174,30 +174,30 @@ fn of_port(name: &str, (protocol, port): (Protocol, u16), listeners: &BTreeSet<(
     Finding::broken("port", name, format!("nothing in it listens at {port}/{protocol}, which is published"), advice)
 }
 
-/// What a container has tried to reach a service on a network.
+/// The result of probing a service from a container on one network.
 #[derive(Debug)]
 pub struct Trial {
-    /// The container.
+    /// Name of the container that sent the probes.
     pub asker: String,
-    /// The service.
+    /// Name of the probed service.
     pub service: String,
-    /// How many of its tasks serve.
+    /// Number of the service's tasks that accept traffic.
     pub serving: usize,
-    /// What its name is to mean.
+    /// The addresses that the service name should resolve to.
     pub wanted: BTreeSet<IpAddr>,
-    /// What the container was told that it means.
+    /// The addresses that the service name resolved to in the container, or the DNS error.
     pub told: Result<BTreeSet<IpAddr>, String>,
-    /// Its tasks, by their addresses.
+    /// Names of the probed tasks, by address.
     pub tasks: BTreeMap<IpAddr, String>,
-    /// Packets that were sent to them.
+    /// The echo requests sent to the tasks.
     pub sent: BTreeSet<Echo>,
-    /// Those that were answered.
+    /// The echo requests that got a reply.
     pub answered: BTreeSet<Echo>,
-    /// Connections to its ports, with what they failed by.
+    /// TCP connection attempts to the service's ports, each with its error if it failed.
     pub connections: Vec<(SocketAddr, Option<String>)>,
 }
 
-/// The name, the way to each task, and the balanced ports.
+/// Reports on a probe's DNS lookup, the path to each task, and the load-balanced ports.
 pub fn of_trial(trial: &Trial) -> Vec<Finding> {
     let Trial { asker, service, serving, wanted, told, tasks, sent, answered, connections } = trial;
     let mut all = Vec::new();

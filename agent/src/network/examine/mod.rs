@@ -1,5 +1,5 @@
-//! `orca network doctor` on one node: what it sees of its kernel, of the mesh, of its containers, and from within them. It changes
-//! nothing.
+//! The per-node part of `orca network doctor`. Inspects the kernel, the mesh and the containers, and runs probes from
+//! inside containers. It changes nothing.
 
 mod finding;
 
@@ -24,25 +24,25 @@ pub use finding::Finding;
 pub(super) use finding::of_connections;
 use finding::{Member, Trial, of_assignments, of_kernel, of_member, of_mesh, of_trial};
 
-/// How long something on the way has to answer.
+/// Timeout for each probe.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Length of a packet that fits everywhere.
+/// Size in bytes of a probe packet that fits any MTU.
 const SHORT: u32 = 64;
-/// Services that are tried at a time: where nothing answers, each takes its time.
+/// Maximum number of services probed concurrently. Each unreachable service takes the full timeout.
 const AT_ONCE: usize = 16;
-/// Tasks of one service that are tried.
+/// Maximum number of tasks probed per service.
 const TASKS: usize = 64;
 
-/// What one node has found.
+/// The results of the network checks on one node.
 #[derive(Debug, Default)]
 pub struct Examination {
-    /// In the order of the way.
+    /// The findings, in the order in which a packet passes the checked components.
     pub findings: Vec<Finding>,
-    /// The services that this node knows of, with the tasks that it leads clients to.
+    /// For each service known to this node, the tasks that it routes traffic to.
     pub serving: BTreeMap<ServiceId, Vec<TaskId>>,
 }
 
-/// What a container is to try.
+/// A connectivity probe to run from inside a container's network namespace.
 struct Plan {
     netns: PathBuf,
     name: String,
@@ -51,11 +51,11 @@ struct Plan {
 }
 
 impl Networks {
-    /// Looks at the whole way between containers, as far as it concerns these services; none: all of it. `views` are the node's
-    /// containers.
+    /// Checks every hop between containers for `services`, or for all services if the set is empty. `views` lists the
+    /// node's containers.
     ///
     /// # Errors
-    /// If the kernel can't be asked.
+    /// Fails if the kernel cannot be queried.
     pub async fn examine(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Examination> {
         let assigned = self.assigned();
         let active = self.state().active.clone();
@@ -94,7 +94,8 @@ impl Networks {
             })
             .await?,
         );
-        // Last: whoever compares them with the managers' gives this node the time that the rest has taken.
+        // Read the backends last. The caller compares them with the managers' view, so this gives the node the most
+        // time to catch up.
         let serving = |endpoint: &ServiceEndpoint| {
             endpoint.backends.iter().filter(|task| task.serves).map(|task| task.task).collect()
         };
@@ -126,8 +127,8 @@ fn member(view: &ContainerView, active: &Active, plan: &NodePlan, endpoints: &[S
     })
 }
 
-/// What a container of this node on that network is to try to reach the service there; `None` if there is none, or no way that it
-/// could take.
+/// Prepares a probe of a service on one network from a local container. Returns `None` if no local container has a
+/// usable address on that network.
 fn prepare(
     endpoint: &ServiceEndpoint,
     on: &EndpointNetwork,
@@ -142,7 +143,7 @@ fn prepare(
         let here = asker.attachments.iter().find(|attachment| attachment.network == on.network)?;
         here.addresses.iter().copied().find(|address| Family::of(*address) == family)
     };
-    // Rather another one than a task that would ask for itself.
+    // Prefer a client that is not a task of the probed service.
     let askers = || active.iter().filter(|(_, asker)| asker.ready && address(asker).is_some());
     let (id, asker) =
         askers().find(|(_, asker)| asker.service != Some(endpoint.service)).or_else(|| askers().next())?;

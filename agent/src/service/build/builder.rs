@@ -1,4 +1,4 @@
-//! A build for one platform: its plan, and the stages under way.
+//! The build for one platform: its stage graph and the stages in progress.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,20 +15,20 @@ use super::shared::{Shared, lock};
 use super::state::State;
 use crate::Error;
 
-/// What became of a stage.
+/// The result of a stage, or `None` while it is unfinished.
 type Outcome = Option<Result<Arc<State>>>;
 
-/// A build for one platform.
+/// Builds a Dockerfile for one platform.
 pub struct Builder {
     shared: Arc<Shared>,
     pub(super) options: Options,
-    /// It grows by what triggers need.
+    /// The stage graph. It grows when `ONBUILD` triggers need more stages.
     graph: Mutex<Graph>,
     grown: Notify,
     stages: Vec<watch::Sender<Outcome>>,
 }
 
-/// Most of what a step asks for is the same for every platform.
+/// Gives access to the state shared by all platforms, which is most of what a step needs.
 impl Deref for Builder {
     type Target = Shared;
 
@@ -37,7 +37,7 @@ impl Deref for Builder {
     }
 }
 
-/// Carries a build out for all its platforms, and hands the result over.
+/// Runs a build for all its platforms and exports the result.
 pub async fn run(shared: Arc<Shared>, names: Vec<Reference>) -> Result<()> {
     let done = carry_out(&shared, names).await;
     done.map_err(|failure| failure.located(&shared.start.name, &shared.text))
@@ -46,7 +46,7 @@ pub async fn run(shared: Arc<Shared>, names: Vec<Reference>) -> Result<()> {
 async fn carry_out(shared: &Arc<Shared>, names: Vec<Reference>) -> Result<()> {
     let builders = shared.platforms.iter().map(|platform| Builder::new(shared.clone(), platform.clone()));
     let builders = builders.collect::<Result<Vec<_>>>()?;
-    // What is unwise for one platform is for all.
+    // Lint findings are the same for every platform, so only the first builder checks.
     let Some(first) = builders.first() else { return Err(Failure::invalid("a build needs a platform")) };
     if shared.start.check {
         return first.tell_checked().await;
@@ -58,7 +58,7 @@ async fn carry_out(shared: &Arc<Shared>, names: Vec<Reference>) -> Result<()> {
 }
 
 impl Builder {
-    /// Plans.
+    /// Plans the stages to build for `platform`.
     fn new(shared: Arc<Shared>, platform: Platform) -> Result<Arc<Builder>> {
         let (file, start) = (&shared.file, &shared.start);
         let options = Options {
@@ -69,7 +69,7 @@ impl Builder {
             host: Platform::host(),
         };
         let mut graph = Graph::plan(file, &options)?;
-        // A check without a target is one of all stages.
+        // A check without a target covers all stages.
         let is_whole = start.check && start.target.is_empty();
         for stage in (0..file.stages.len()).filter(|_| is_whole) {
             graph.need(file, &options, stage)?;
@@ -78,7 +78,7 @@ impl Builder {
         Ok(Arc::new(Builder { options, graph: Mutex::new(graph), grown: Notify::new(), stages, shared }))
     }
 
-    /// Makes every stage that is needed; what the target has come to.
+    /// Builds every required stage and returns the final state of the target.
     async fn make(self: &Arc<Builder>) -> Result<Arc<State>> {
         let (mut work, mut begun) = (JoinSet::new(), 0);
         loop {
@@ -94,7 +94,7 @@ impl Builder {
             begun = order.len();
             tokio::select! {
                 ended = work.join_next() => match ended {
-                    // The first that fails ends the others: they are dropped.
+                    // The first failure cancels the other stages by dropping them.
                     Some(ended) => ended.map_err(|_| Error::Thread("building"))??,
                     None => break,
                 },
@@ -105,24 +105,24 @@ impl Builder {
         self.outcome(target).await
     }
 
-    /// The plan as it is now. Nobody may keep it while waiting.
+    /// Locks the stage graph. Do not hold the guard across `.await`.
     pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {
         lock(&self.graph)
     }
 
-    /// How a stage is planned.
+    /// Returns the plan of a stage.
     pub(super) fn planned(&self, stage: usize) -> Result<Planned> {
         self.graph().stages[stage].clone().ok_or_else(|| Failure::invalid("the stage is not needed"))
     }
 
-    /// Has the stages made that the triggers of a stage's base take from.
+    /// Schedules the stages that the `ONBUILD` triggers of a stage's base image depend on.
     pub(super) fn trigger(&self, stage: usize, triggers: &[Instruction]) -> Result<()> {
         self.graph().trigger(&self.file, &self.options, stage, triggers)?;
         self.grown.notify_one();
         Ok(())
     }
 
-    /// Waits until a stage is made.
+    /// Waits for a stage to finish and returns its result.
     pub(super) async fn outcome(&self, stage: usize) -> Result<Arc<State>> {
         let mut stages = self.stages[stage].subscribe();
         let outcome = stages.wait_for(Option::is_some).await.map_err(|_| Error::Thread("building"))?.clone();

@@ -1,4 +1,4 @@
-//! What builds have kept: listing it, and forgetting it.
+//! Lists and prunes the build cache.
 
 use api::image as wire;
 use image::store::CacheEntry;
@@ -59,7 +59,7 @@ pub async fn prune_build_cache(
     Ok(wire::ListBuildCacheReply { entries: gone.await?.iter().map(entry).collect() })
 }
 
-/// One filter.
+/// A filter for pruning the build cache.
 enum Rule {
     Until(i64),
     Id(String),

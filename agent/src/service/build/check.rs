@@ -1,4 +1,4 @@
-//! What is told of a Dockerfile that is sound but unwise.
+//! Build checks: warnings about a Dockerfile that is valid but probably mistaken.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::builder::Builder;
 use super::failure::{Failure, Result};
 
 impl Builder {
-    /// Warns of what the rules find before a build begins, and ends it there if the Dockerfile says so.
+    /// Reports lint findings as warnings before the build starts. Fails if the Dockerfile treats findings as errors.
     pub(super) async fn warn(&self) -> Result<()> {
         self.warn_of_args().await?;
         let found = self.findings().await?;
@@ -25,7 +25,7 @@ impl Builder {
         Err(Failure::invalid(format!("lint violation found for rules: {rules}")).at(first.span))
     }
 
-    /// Tells the client what the rules find, each with its lines and where it is explained, and nothing else.
+    /// Sends the lint findings as the only result of the build, each with its source lines and a documentation URL.
     pub(super) async fn tell_checked(&self) -> Result<()> {
         let explain = |finding: &Finding| {
             let lines = excerpt(&self.start.name, &self.text, finding.span);
@@ -52,7 +52,7 @@ impl Builder {
         }
     }
 
-    /// The config of the image that a stage begins with; files of the client have none.
+    /// Returns the config of a stage's base image, or an empty config if the base is not an image.
     async fn base_config(&self, stage: usize) -> Result<RunConfig> {
         let planned = self.planned(stage)?;
         let image = match &planned.base {
@@ -66,7 +66,7 @@ impl Builder {
         }
     }
 
-    /// Tells of arguments that no ARG takes.
+    /// Warns about build arguments that no `ARG` instruction declares.
     async fn warn_of_args(&self) -> Result<()> {
         let instructions = self.file.stages.iter().flat_map(|stage| &stage.instructions).chain(&self.file.arguments);
         let args = instructions.filter_map(|own| match &own.kind {

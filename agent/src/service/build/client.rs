@@ -1,4 +1,4 @@
-//! What is asked of the client, one thing at a time, and what it is told.
+//! The build's session with the client: progress messages, and requests that are sent one at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,30 +18,30 @@ use super::failure::{Failure, Result};
 use crate::service::blocking;
 use crate::service::upload::Upload;
 
-/// Files that a client has, or fetches.
+/// A set of files that the client has locally or fetches for the build.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
-    /// The context's name, empty for the main one; or what a Dockerfile names elsewhere.
+    /// The build context's name (empty for the main context), or the URL of a remote source.
     pub name: String,
-    /// It is elsewhere.
+    /// Whether this is a remote source that the client must fetch.
     pub remote: bool,
-    /// Of a remote repository, `.git` too.
+    /// Whether to include the `.git` directory of a remote repository.
     pub keep_git_dir: bool,
 }
 
 impl Origin {
-    /// A context that the caller of the build names.
+    /// Creates the origin of a named build context.
     pub fn context(name: &str) -> Origin {
         Origin { name: name.to_owned(), ..Origin::default() }
     }
 
-    /// What a Dockerfile names elsewhere.
+    /// Creates the origin of a URL or Git repository named in the Dockerfile.
     pub fn remote(source: &str, keep_git_dir: bool) -> Origin {
         Origin { name: source.to_owned(), remote: true, keep_git_dir }
     }
 }
 
-/// The client of one build.
+/// The connection to the client of one build.
 pub struct Client {
     inputs: Mutex<Streaming<wire::BuildInput>>,
     sender: mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>,
@@ -60,24 +60,24 @@ impl Client {
         Client { inputs: Mutex::new(inputs), sender, steps: AtomicU32::new(1) }
     }
 
-    /// Where messages go, for threads that may wait.
+    /// Returns a sender for output messages, for use on blocking threads.
     pub fn sender(&self) -> mpsc::Sender<std::result::Result<wire::BuildOutput, Status>> {
         self.sender.clone()
     }
 
-    /// Tells the client something.
+    /// Sends a message to the client.
     pub async fn tell(&self, output: Output) -> Result<()> {
         self.sender.send(Ok(wire::BuildOutput { output: Some(output) })).await.map_err(|_| gone())
     }
 
-    /// Tells the client that a step begins; its number.
+    /// Reports the start of a step and returns the step's number.
     pub async fn begin(&self, name: String) -> Result<u32> {
         let step = self.steps.fetch_add(1, Ordering::Relaxed);
         self.tell(Output::Step(wire::BuildStep { step, name })).await?;
         Ok(step)
     }
 
-    /// Tells the client how a step ended.
+    /// Reports the result of a step.
     pub async fn end(&self, step: u32, cached: bool, error: Option<String>) -> Result<()> {
         self.tell(Output::Ended(wire::BuildStepEnd { step, cached, error })).await
     }
@@ -96,7 +96,7 @@ impl Client {
         self.tell(Output::Ask(ask)).await
     }
 
-    /// Asks what tells the content of something remote from others, if anything does.
+    /// Requests the version identifier of a remote source's content, if it has one.
     pub async fn version(&self, origin: &Origin) -> Result<Option<String>> {
         let mut inputs = self.inputs.lock().await;
         self.ask(origin, What::Version(true)).await?;
@@ -110,7 +110,7 @@ impl Client {
         }
     }
 
-    /// Hands a message to an SSH agent of the client's; what it answers.
+    /// Forwards a message to one of the client's SSH agents and returns the response.
     pub async fn ask_agent(&self, agent: &str, message: Vec<u8>) -> Result<Vec<u8>> {
         let mut inputs = self.inputs.lock().await;
         let call = wire::BuildAgentCall { agent: agent.to_owned(), message };
@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    /// Asks for the names of all files of a context.
+    /// Requests the list of all files in a build context.
     pub async fn files(&self, origin: &Origin, context: &mut Context) -> Result<()> {
         let mut inputs = self.inputs.lock().await;
         self.ask(origin, What::Files(true)).await?;
@@ -144,7 +144,7 @@ impl Client {
         }
     }
 
-    /// Asks for the digests of files.
+    /// Requests the digests of the given files.
     pub async fn digests(&self, origin: &Origin, context: &Context, numbers: Vec<u32>) -> Result<()> {
         if numbers.is_empty() {
             return Ok(());
@@ -167,7 +167,7 @@ impl Client {
         }
     }
 
-    /// Asks for the content of files.
+    /// Requests the contents of the given files.
     pub async fn contents(&self, origin: &Origin, context: &Arc<Context>, wanted: Vec<(u32, u64)>) -> Result<()> {
         if wanted.is_empty() {
             return Ok(());
@@ -183,7 +183,7 @@ impl Client {
         .await
     }
 
-    /// Takes over the layer of a step that a cache has.
+    /// Imports a step, including its layer, from a remote cache into the local build cache.
     pub async fn take_step(&self, cache: u32, store: &Arc<Store>, key: &Key, record: CacheRecord) -> Result<()> {
         let (store, key) = (store.clone(), *key);
         let Some(layer) = &record.layer else { return Ok(store.remember(&key, &record)?) };
@@ -192,7 +192,7 @@ impl Client {
         self.stream(&Origin::default(), What::CacheBlob(blob), take).await
     }
 
-    /// Asks for what `read` reads, as far as it wants it.
+    /// Sends a request and passes the streamed response to `read`, which may stop reading early.
     async fn stream(
         &self,
         origin: &Origin,
@@ -210,7 +210,7 @@ impl Client {
                         drop(chunks);
                         return Ok(());
                     }
-                    // Who takes them may have failed, and then says why.
+                    // If the reader has failed, it reports its own error.
                     Input::Content(chunk) => drop(chunks.send(Ok(chunk)).await),
                     _ => return Err(Failure::invalid("the client answered with something else than contents")),
                 }
@@ -221,7 +221,7 @@ impl Client {
         Ok(received?)
     }
 
-    /// Asks for the manifest and the config of a cache; of an index for those of a platform.
+    /// Requests the manifest and config of a remote cache. If the cache is an index, `platform` selects the entry.
     pub async fn cache(&self, number: u32, platform: &Platform) -> Result<(Vec<u8>, Vec<u8>)> {
         let mut inputs = self.inputs.lock().await;
         let (what, platform) = (Some(What::Cache(number)), platform.to_string());
@@ -238,7 +238,7 @@ impl Client {
         documents.next().zip(documents.next()).ok_or_else(|| Failure::invalid("the client knows nothing of it"))
     }
 
-    /// Asks who the user is at the registry of an image, if anybody.
+    /// Requests the user's credentials for an image's registry, if there are any.
     pub async fn credentials(&self, image: &str) -> Result<Option<wire::Credentials>> {
         let mut inputs = self.inputs.lock().await;
         self.ask(&Origin::default(), What::Credentials(image.to_owned())).await?;

@@ -1,4 +1,4 @@
-//! COPY and ADD.
+//! The `COPY` and `ADD` instructions.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use super::stage::{Made, Place, Step, absolute, owner_of};
 use super::state::State;
 use crate::service::blocking;
 
-/// Where the files of a layer come from.
+/// The source of the files in a `COPY` or `ADD` layer.
 #[derive(Clone)]
 enum Supply {
-    /// They are known.
+    /// A build context, stage or image.
     Known(Source),
-    /// They are fetched only if the layer isn't there yet.
+    /// A URL or repository, which is fetched only if the layer is not cached.
     Remote(Remote),
 }
 
-/// What one layer takes, and how; variables are expanded.
+/// The sources and options of one `COPY` or `ADD` layer, with variables expanded.
 #[derive(Clone)]
 struct Part {
     from: Supply,
@@ -39,10 +39,11 @@ struct Part {
 }
 
 impl Part {
-    /// What its layer is known by, but for the files.
+    /// Starts the layer's cache key with everything except the source files.
     fn key(&self, state: &State) -> KeyWriter {
         let kind = if self.link { "copy --link" } else { "copy" };
-        // Whom a name means the image below says.
+        // User and group names are resolved in the underlying layers, so only numeric owners make the layer independent
+        // of them.
         let is_number = |owner: &String| owner.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
         let is_alone = self.link && self.chown.iter().all(is_number);
         let mut key = if is_alone { KeyWriter::new(kind) } else { state.key(kind) };
@@ -65,7 +66,8 @@ impl Builder {
         for part in self.parts(state, copy).await? {
             let (mut key, mut same) = (part.key(state), None);
             match &part.from {
-                // Of layers it is enough that they are the same ones; if they aren't, their files may be.
+                // Identical source layers are enough for a cache hit. If they differ, the copied files may still be
+                // identical.
                 Supply::Known(source @ Source::Layers(layers)) => {
                     key.field("layers").field(layers.chain().map(|chain| chain.to_string()).unwrap_or_default());
                     let (source, taken, key) = (source.clone(), part.clone(), part.key(state));
@@ -82,19 +84,20 @@ impl Builder {
         Ok(())
     }
 
-    /// Adds what a layer takes to its key, by its content.
+    /// Adds the contents of the part's source files to `key`.
     async fn taken_by(&self, source: &Source, part: &Part, key: KeyWriter) -> Result<KeyWriter> {
         let selection = self.choose(source, part.sources.clone(), part.parents, part.exclude.clone()).await?;
         self.describe(source, &selection, key).await
     }
 
-    /// The layers of an instruction: one, but for ADD from several places, each of which has its own.
+    /// Splits an instruction into layers. There is one layer, except that each remote source of `ADD` gets a separate
+    /// one.
     async fn parts(self: &Arc<Builder>, state: &State, copy: &Copy) -> Result<Vec<Part>> {
         let expand = |text: &String| self.expand(state, text);
         let chmod = copy.chmod.as_ref().map(expand).transpose()?;
         chmod.as_deref().map(Chmod::parse).transpose().map_err(Failure::invalid)?;
         let part = Part {
-            // Without sources only texts are written, and no context is asked for.
+            // Without sources only heredocs are written, so the build context is not requested.
             from: Supply::Known(Source::Layers(Arc::new(State::scratch(&self.options.platform, self.now)))),
             sources: Vec::new(),
             exclude: copy.exclude.iter().map(expand).collect::<Result<_>>()?,
@@ -130,7 +133,7 @@ impl Builder {
         Ok(parts)
     }
 
-    /// Makes the layer.
+    /// Copies the part's files into a new layer.
     async fn copied(self: &Arc<Builder>, state: State, mut part: Part) -> Result<Made> {
         let source = match part.from {
             Supply::Known(source) => source,
@@ -144,13 +147,13 @@ impl Builder {
         self.fetch(&source, &selection).await?;
         let files = self.files(&source).await?;
         let root = self.root(&state).await?;
-        // What comes from the client is root's; what comes from elsewhere, or out of an archive, stays whose it was.
+        // Files from the client are owned by root. Files from a stage, an image or an archive keep their owners.
         let is_context = matches!(source, Source::Context(..));
         let builder = self.clone();
         let made = blocking("copying files", move || {
             let unpacked_owner = part.chown.as_deref().map(|text| owner_of(&root, text)).transpose()?;
             let owner = unpacked_owner.or(is_context.then_some((0, 0)));
-            // It was read once already.
+            // The mode was already validated.
             let chmod = part.chmod.as_deref().and_then(|text| Chmod::parse(text).ok());
             let (now, newest) = (builder.now, builder.start.source_date_epoch);
             let (destination, unpack, link) = (part.destination, part.unpack, part.link);
@@ -160,7 +163,7 @@ impl Builder {
         Ok(made.await?)
     }
 
-    /// The files whose text the instruction brings along.
+    /// Returns the instruction's heredocs as files, with variables expanded.
     fn texts(&self, state: &State, copy: &Copy) -> Result<Vec<Text>> {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         let expander = Expander::new(&lookup, self.file.directives.escape);

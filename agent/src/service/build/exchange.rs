@@ -1,4 +1,4 @@
-//! Steps that others have made, and those that others may take over: `--cache-from` and `--cache-to`; images of the client's OCI layouts.
+//! Build cache import and export (`--cache-from`, `--cache-to`), and images from the client's OCI layouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +15,12 @@ use super::shared::Shared;
 use super::state::State;
 use crate::service::blocking;
 
-/// Steps by their keys: which cache has them, and what they have made.
+/// The steps available in remote caches, by cache key. Each value is the index of the cache and the step's record.
 pub type Offered = BTreeMap<Key, (u32, CacheRecord)>;
 
 impl Shared {
-    /// What the step of this key has made, here or for others; it stays as long as the lease does.
+    /// Looks up a step in the local cache, then in the remote caches. The result is protected from garbage collection
+    /// while the lease is held.
     pub(super) async fn known(&self, key: &Key) -> Result<Option<(CacheRecord, Lease)>> {
         let (store, own) = (self.store.clone(), *key);
         let cached = blocking("looking into the cache", move || Ok(store.cached(&own))).await?;
@@ -37,7 +38,8 @@ impl Shared {
         Ok(blocking("looking into the cache", move || Ok(store.cached(&own))).await?)
     }
 
-    /// Asks what the caches have for each platform. One that can't be read has nothing, as nothing depends on it.
+    /// Lists the steps in all remote caches for each platform. An unreadable cache causes only a warning, since the
+    /// build does not depend on it.
     async fn look_around(&self) -> Offered {
         let mut offered = Offered::new();
         for (number, name) in (0..).zip(&self.start.cache_from) {
@@ -56,7 +58,7 @@ impl Shared {
         offered
     }
 
-    /// The config and the layers of an image that the client has; these are not here yet.
+    /// Requests the config and layer descriptors of an image that the client has. The layers are not downloaded.
     async fn documents(&self, number: u32, platform: &Platform) -> Result<(ImageConfig, Vec<BuiltLayer>)> {
         let (manifest, config) = self.client.cache(number, platform).await?;
         let manifest = Manifest::parse("image manifest", &manifest)?;
@@ -68,7 +70,7 @@ impl Shared {
         Ok((config, layers))
     }
 
-    /// The image of a layout of the client's. Its layers are kept as what steps make is, each known by its digest.
+    /// Loads an image from one of the client's OCI layouts. Its layers are stored in the build cache, keyed by digest.
     pub(super) async fn laid_out(&self, number: &str, platform: &Platform) -> Result<Image> {
         let number = number.parse::<u32>().map_err(|_| Failure::invalid("the client's layouts have numbers"))?;
         let (config, layers) = self.documents(number, platform).await?;
@@ -94,7 +96,7 @@ impl Shared {
         Ok(found.collect())
     }
 
-    /// Makes an image of what steps have made for all platforms, and tells the client of it.
+    /// Stores the steps of all platforms as a cache image and sends its ID to the client.
     pub(super) async fn offer(&self, builders: &[Arc<Builder>], targets: &[Arc<State>]) -> Result<()> {
         let states = match self.start.cache_to() {
             wire::BuildCacheExport::None => return Ok(()),

@@ -1,4 +1,4 @@
-//! Where the result of a build goes.
+//! Exports the result of a build as an image, an archive or files.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::containers::Containers;
 use crate::events::Kind;
 use crate::service::blocking;
 
-/// Bytes of a message.
+/// Maximum size in bytes of one export message.
 const CHUNK: usize = 256 << 10;
 
 impl Builder {
-    /// Hands over what the target has come to, for each platform.
+    /// Exports the target stage of each platform.
     pub(super) async fn export(self: &Arc<Builder>, targets: &[Arc<State>], names: Vec<Reference>) -> Result<()> {
         let mut targets = targets.to_vec();
-        // The node's own is what the name means here.
+        // Put the node's own platform first, because the local tag refers to the first image.
         targets.sort_by_key(|target| !Platform::host().runs(&target.config.platform()));
         let names: Vec<Reference> = names.into_iter().map(Reference::with_default_tag).collect();
         let title = match self.start.export() {
@@ -72,14 +72,15 @@ impl Builder {
         Ok(wire::BuildDone { id: Some(id.to_string()), digest: Some(digest), names: shown, warnings: Vec::new() })
     }
 
-    /// Makes what a target has come to an image of the node; its id, and its manifest's digest.
+    /// Stores a target stage as a local image. Returns the image ID and the manifest digest.
     async fn kept(&self, target: &State, names: Vec<Reference>) -> Result<(Digest, Digest)> {
         let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.finished(target));
         let now = crate::clock::wall().0.div_euclid(1_000_000_000);
         Ok(blocking("making an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
     }
 
-    /// Pushes the image `id` under its names, and with it those of other platforms; the digest at the registries.
+    /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
+    /// registry.
     async fn pushed(&self, step: u32, id: Digest, others: &[Arc<State>], names: &[String]) -> Result<Option<String>> {
         if names.is_empty() {
             return Err(Failure::invalid("a tag is needed to push the image: --tag gives it"));
@@ -107,7 +108,7 @@ impl Builder {
         Ok(digest)
     }
 
-    /// An archive of images that the node doesn't keep.
+    /// Sends the images to the client as an archive, without storing them on the node.
     async fn archive_out(&self, targets: &[Arc<State>], names: Vec<Reference>) -> Result<wire::BuildDone> {
         let mut images = Vec::new();
         for target in targets {
@@ -126,7 +127,7 @@ impl Builder {
         Ok(wire::BuildDone { id, digest, names: shown, warnings: Vec::new() })
     }
 
-    /// The files, of several platforms each in a directory of its name.
+    /// Sends the root filesystem to the client. With several platforms, each goes in a directory named after it.
     async fn files_out(&self, targets: &[Arc<State>]) -> Result<wire::BuildDone> {
         let mut trees = Vec::new();
         for target in targets {
@@ -144,7 +145,7 @@ impl Builder {
     }
 }
 
-/// Images that are the node's only as long as this value is there.
+/// Images that are removed from the node when this value is dropped.
 struct Guests {
     containers: Containers,
     ids: Vec<Digest>,
@@ -161,7 +162,7 @@ impl Drop for Guests {
     }
 }
 
-/// Sends what is written.
+/// A writer that sends its data to the client as export messages.
 struct Chunks(mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>);
 
 impl Write for Chunks {

@@ -1,43 +1,42 @@
-//! How a build fails, for whoever wrote the Dockerfile.
+//! Build errors, formatted for the author of the Dockerfile.
 
 use image::dockerfile::{ParseError, Span, excerpt};
 use tonic::{Code, Status};
 
 use crate::Error;
 
-/// Why a build ended.
+/// The reason a build failed.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    /// The instruction that failed.
+    /// The location of the failed instruction in the Dockerfile.
     pub span: Option<Span>,
-    /// What went wrong.
     pub message: String,
-    /// The last lines that a program wrote, with the step's name before them.
+    /// The last lines of the failed process's output, preceded by the step's name.
     pub output: Option<String>,
     pub(super) code: Code,
 }
 
-/// What the steps of a build come to.
+/// The result of a build operation.
 pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
-    /// The Dockerfile, or what was asked for, is at fault.
+    /// Creates an error for an invalid Dockerfile or build request.
     pub fn invalid(message: impl Into<String>) -> Failure {
         Failure { span: None, message: message.into(), output: None, code: Code::InvalidArgument }
     }
 
-    /// At an instruction, unless it is known already where.
+    /// Sets the error's location in the Dockerfile, unless it already has one.
     pub fn at(mut self, span: Span) -> Failure {
         self.span = self.span.or(Some(span));
         self
     }
 
-    /// A program failed.
+    /// Creates an error for a `RUN` process that failed.
     pub fn program(message: String, output: String) -> Failure {
         Failure { span: None, message, output: Some(output), code: Code::FailedPrecondition }
     }
 
-    /// The message with the lines of the Dockerfile that it is about.
+    /// Adds the relevant Dockerfile lines and process output to the message.
     pub fn located(mut self, name: &str, text: &str) -> Failure {
         if let Some(span) = self.span.take() {
             let output = self.output.take().map(|output| format!("------\n{output}------\n")).unwrap_or_default();

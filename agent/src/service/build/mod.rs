@@ -1,12 +1,17 @@
-//! `build`: a Dockerfile carried out.
+//! The `Build` RPC, which executes a Dockerfile.
 //!
-//! The client sends the Dockerfile and then only answers what it is asked for: the names of its files, digests of those that
-//! a COPY takes, contents of those whose step is not in the cache, who one is at registries. Stages are made beside each other,
-//! each as soon as what it begins with is there. A RUN is a container like any other, which no list shows.
+//! The client sends the Dockerfile and then only responds to requests: the names of its files, the digests of files
+//! that a `COPY` uses, the contents of files for uncached steps, and registry credentials. Stages are built
+//! concurrently, each as soon as its base is ready. A `RUN` is an ordinary container that is hidden from listings.
 //!
-//! [`shared`] the whole · [`builder`] one platform · [`client`] what is asked of the client · [`stage`] one stage · [`state`]
-//! what a stage has come to · [`copy`], [`run`], [`mounts`] its steps · [`export`] where the result goes · [`cache`] what was
-//! kept · [`check`] what is unwise in a Dockerfile
+//! - [`shared`]: state of the entire build.
+//! - [`builder`]: the build for one platform.
+//! - [`client`]: requests to the client.
+//! - [`stage`], [`state`]: one stage and its result so far.
+//! - [`copy`], [`run`], [`mounts`]: the steps.
+//! - [`export`]: build outputs.
+//! - [`cache`]: listing and pruning the build cache.
+//! - [`check`]: Dockerfile lint checks.
 
 mod builder;
 mod cache;
@@ -42,7 +47,7 @@ use crate::containers::{BUILD_LABEL, Containers};
 use client::Client;
 use shared::Shared;
 
-/// Messages that wait for a slow client.
+/// Number of messages buffered for a slow client.
 const AHEAD: usize = 64;
 
 pub async fn build(
@@ -62,7 +67,7 @@ pub async fn build(
     tokio::spawn(async move {
         let outcome = tokio::select! {
             outcome = builder::run(shared, names) => outcome,
-            // Whatever was being made ends with what is dropped here.
+            // Dropping the build future cancels all work in progress.
             () = sender.closed() => return,
         };
         if let Err(failure) = outcome {
@@ -76,7 +81,7 @@ pub async fn build(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Removes the containers of builds that an earlier daemon has not finished.
+/// Removes containers left by builds that the previous daemon did not finish.
 pub async fn clean_up(containers: Containers) {
     for container in containers.list().into_iter().filter(|container| container.labels.contains_key(BUILD_LABEL)) {
         if let Err(error) = containers.remove(container.id, true, true).await {

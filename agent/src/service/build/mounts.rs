@@ -1,4 +1,4 @@
-//! What a RUN mounts.
+//! The mounts of a `RUN` instruction (`--mount`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,14 +18,14 @@ use super::state::State;
 use crate::Error;
 use crate::service::blocking;
 
-/// Where texts below a RUN are programs.
+/// Directory in which `RUN` heredocs that start with `#!` are mounted as executables.
 pub const SCRIPTS: &str = "/dev/pipes";
-/// Where values of variables are, by their names.
+/// Directory with the values of secret environment variables, one file per variable.
 const VARIABLES: &str = "/dev/variables";
-/// The program that gives them to another one; no variable has such a name.
+/// Path of the helper that sets those variables and then runs the command. The name cannot clash with a variable's.
 const GIVER: &str = "/dev/variables/.orca";
 
-/// What a RUN mounts, and the texts below it.
+/// The parsed mounts and heredoc scripts of a `RUN` instruction.
 #[derive(Clone)]
 pub struct Mounts {
     mounts: Vec<(Mount, String)>,
@@ -33,8 +33,8 @@ pub struct Mounts {
 }
 
 impl Mounts {
-    /// The caches that nobody else may use meanwhile, each once and for every RUN in the same order: those that want the
-    /// same ones never wait for each other.
+    /// Returns the IDs of the caches with `sharing=locked`. The set is sorted, so every `RUN` locks them in the same
+    /// order and cannot deadlock with another.
     fn locked(&self) -> BTreeSet<String> {
         let id = |(mount, target): &(Mount, String)| match &mount.kind {
             MountKind::Cache { id, sharing: Sharing::Locked, .. } => Some(id.as_ref().unwrap_or(target).clone()),
@@ -44,7 +44,7 @@ impl Mounts {
     }
 }
 
-/// As the container has it.
+/// The prepared mounts of a `RUN` container, and the resources that they hold.
 #[derive(Default)]
 pub struct Mounted {
     pub mounts: Vec<model::Mount>,
@@ -52,24 +52,24 @@ pub struct Mounted {
     pub secret_data: Vec<SecretData>,
     pub configs: Vec<ConfigFile>,
     pub config_data: Vec<Vec<u8>>,
-    /// Variables whose values are in files: what a container has by itself is kept on disk.
+    /// Names of variables whose values are passed in files, because a container's own environment is stored on disk.
     variables: Vec<String>,
-    /// Variables that the container has.
+    /// Environment variables to set on the container.
     pub env: BTreeMap<String, String>,
-    /// Where something is mounted, which is no part of the layer.
+    /// The mount points, which are excluded from the layer.
     pub targets: Vec<Vec<u8>>,
-    /// Where its caches are, by id.
+    /// The cache mount directories, by cache ID.
     caches: BTreeMap<String, PathBuf>,
-    /// What keeps them.
+    /// Leases that protect the cache directories from garbage collection.
     leases: Vec<Lease>,
-    /// Caches that nobody else may use meanwhile.
+    /// Locks on the caches that this `RUN` uses exclusively.
     locks: Vec<tokio::sync::OwnedMutexGuard<()>>,
-    /// Sockets that stand for SSH agents.
+    /// Sockets that forward to the client's SSH agents.
     agents: Vec<Agent>,
 }
 
 impl Mounted {
-    /// The program, with the variables that come from secrets.
+    /// Returns the command line, wrapped in the helper if any variables come from secrets.
     pub fn command(&self, args: &[String]) -> Vec<String> {
         if self.variables.is_empty() {
             return args.to_vec();
@@ -81,7 +81,7 @@ impl Mounted {
 }
 
 impl Builder {
-    /// Reads a RUN's mounts.
+    /// Parses the mounts of a `RUN` instruction.
     pub(super) fn mounts(&self, state: &State, run: &Run) -> Result<Mounts> {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         let expander = Expander::new(&lookup, self.file.directives.escape);
@@ -111,9 +111,12 @@ impl Builder {
         Ok(Mounts { mounts, scripts })
     }
 
-    /// Adds what mounts show to a key: files of the client by content, those of stages and images by their layers.
-    /// Secrets don't count, nor what is in caches, only what they begin with, as in Docker. Afterwards all stages that
-    /// they need are there, which may want the same caches. With `by_content` what counts of stages is what is mounted.
+    /// Adds the mounts to a cache key. Client files are hashed by content, and stages and images by their layers. With
+    /// `by_content`, stages are hashed by the mounted files instead. As in Docker, secrets and cache contents are
+    /// excluded, but a cache's initial source is included.
+    ///
+    /// On return, all stages that the mounts depend on are built. This must happen before locking caches, which those
+    /// stages may also need.
     pub(super) async fn describe_mounts(
         self: &Arc<Builder>,
         mounts: &Mounts,
@@ -141,7 +144,7 @@ impl Builder {
         Ok(key)
     }
 
-    /// Whether something of a stage is mounted.
+    /// Returns whether any mount takes files from a stage.
     pub(super) fn mounts_stages(&self, mounts: &Mounts) -> bool {
         mounts.mounts.iter().any(|(mount, _)| match &mount.kind {
             MountKind::Bind { from, .. } | MountKind::Cache { from, .. } => self.is_stage(from.as_deref()),
@@ -154,7 +157,7 @@ impl Builder {
         matches!(source, Some(Ok(SourceOf::Stage(_))))
     }
 
-    /// Makes the mounts ready.
+    /// Prepares the mounts for a `RUN` container.
     pub(super) async fn mount(self: &Arc<Builder>, mounts: Mounts) -> Result<Mounted> {
         let mut mounted = Mounted::default();
         for id in mounts.locked() {
@@ -224,7 +227,7 @@ impl Builder {
                     return if required { Err(Failure::invalid(reason)) } else { Ok(()) };
                 }
                 let agent = self.agent(&id, (mode, uid, gid))?;
-                // As in BuildKit, the first is the one that programs find.
+                // As in BuildKit, `SSH_AUTH_SOCK` points to the first agent.
                 if mounted.agents.is_empty() {
                     mounted.env.insert("SSH_AUTH_SOCK".to_owned(), target.clone());
                 }
@@ -235,7 +238,7 @@ impl Builder {
         Ok(())
     }
 
-    /// A part of a source, to be seen or (lost afterwards) written.
+    /// Prepares a path of a source for a bind mount. Writes to a writable mount are discarded afterwards.
     async fn bound(self: &Arc<Builder>, tree: &Source, path: &str, writable: bool) -> Result<MountSource> {
         let (layer, is_file) = self.subtree(tree, path).await?;
         let state = State { layers: layer.into_iter().collect(), ..State::scratch(&self.options.platform, self.now) };
@@ -243,7 +246,7 @@ impl Builder {
         let image = image::Store::assemble(&state.config, &state.layers)?;
         let id = self.hold(image);
         let scratch = self.scratch.path().join(format!("bind-{}", crate::random::bits128()?));
-        // An image can be mounted only by its directories.
+        // An image mount must be a directory.
         if !writable && !is_file {
             return Ok(MountSource::Image { image: id.clone(), id: Some(id), subpath: None });
         }
@@ -264,7 +267,8 @@ impl Builder {
         Ok(bind(&place))
     }
 
-    /// Where a cache is, for all mounts of one RUN. A private one that is in use has another place for this RUN alone.
+    /// Returns the directory of a cache, the same for all mounts of one `RUN`. If a private cache is in use, this `RUN`
+    /// gets a temporary directory instead.
     async fn cache_dir(&self, id: String, sharing: Sharing, mounted: &mut Mounted) -> Result<PathBuf> {
         if let Some(dir) = mounted.caches.get(&id) {
             return Ok(dir.clone());
@@ -280,7 +284,7 @@ impl Builder {
         self.lasting(id, mounted).await
     }
 
-    /// Where a cache is for all builds. It stays as long as this RUN has it.
+    /// Returns the directory of a cache that is shared between builds, and leases it for the duration of this `RUN`.
     async fn lasting(&self, id: String, mounted: &mut Mounted) -> Result<PathBuf> {
         let (store, name, now) = (self.store.clone(), id.clone(), self.now);
         let (dir, lease) = blocking("looking for a cache", move || Ok(store.cache_mount(&name, now)?)).await?;
@@ -317,7 +321,8 @@ impl Builder {
             if let Some(parent) = dir.parent() {
                 std::fs::create_dir_all(parent).map_err(Error::io("make", parent))?;
             }
-            // Whole or not at all, whoever is killed; another build may have made it meanwhile.
+            // Rename so that creation is atomic even after a crash. Another build may have created the directory in the
+            // meantime.
             match std::fs::rename(&new, &dir) {
                 Err(_) if dir.exists() => Ok(()),
                 done => done.map_err(Error::io("make", &dir)),

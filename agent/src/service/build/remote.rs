@@ -1,4 +1,4 @@
-//! What ADD takes from elsewhere: the client fetches it, and only if the step isn't in the cache.
+//! Remote sources of `ADD`. The client fetches them, and only if the step is not cached.
 
 use std::sync::Arc;
 
@@ -11,29 +11,29 @@ use super::client::Origin;
 use super::failure::{Failure, Result};
 use super::sources::Source;
 
-/// A source of ADD that is elsewhere.
+/// A URL or Git repository used as a source of `ADD`.
 #[derive(Clone)]
 pub struct Remote {
     origin: Origin,
-    /// What a file must be.
+    /// The expected digest of the file, from `--checksum`.
     checksum: Option<Digest>,
-    /// What tells its content from others.
+    /// An identifier of the current content, such as a commit hash.
     version: Option<String>,
 }
 
-/// Whether ADD fetches a source.
+/// Returns whether `source` is a URL or Git repository that `ADD` fetches.
 pub fn is_remote(source: &str) -> bool {
     ["http://", "https://", "git://", "git@", "ssh://"].iter().any(|scheme| source.starts_with(scheme))
 }
 
-/// As git names are told from files of the web.
+/// Returns whether a remote source is a Git repository rather than a file served over HTTP.
 fn is_repository(source: &str) -> bool {
     let path = source.split(['#', '?']).next().unwrap_or_default();
     !source.starts_with("http") || path.ends_with(".git")
 }
 
 impl Remote {
-    /// What a step that takes it is known by.
+    /// Returns the fields that this source contributes to a step's cache key.
     pub fn known_by(&self) -> impl Iterator<Item = String> {
         let kept = self.origin.keep_git_dir.then(|| "keep-git-dir".to_owned());
         let checksum = self.checksum.map(|digest| digest.to_string());
@@ -42,7 +42,7 @@ impl Remote {
 }
 
 impl Builder {
-    /// Finds out which content a source has now. What must be of a checksum needs no question.
+    /// Determines the current version of a remote source. A file with a `--checksum` needs no request.
     pub(super) async fn remote(&self, source: &str, copy: &Copy) -> Result<Remote> {
         let (origin, shown) = (Origin::remote(source, copy.keep_git_dir), redact_url(source));
         if is_repository(source) {
@@ -66,13 +66,13 @@ impl Builder {
         }
         let version = match self.client.version(&origin).await? {
             Some(version) => version,
-            // Its server says nothing that tells contents apart, so it is fetched for that.
+            // The server provides no version identifier, so fetch the file and use its digest.
             None => self.file(&origin).await?.1.to_string(),
         };
         Ok(Remote { origin, checksum: None, version: Some(version) })
     }
 
-    /// Has the client fetch it: the tree, and what of it is to be copied.
+    /// Asks the client to fetch a remote source. Returns the file tree and the path in it to copy.
     pub(super) async fn fetched(self: &Arc<Builder>, remote: &Remote) -> Result<(Source, String)> {
         if is_repository(&remote.origin.name) {
             return Ok((self.at(remote.origin.clone()).await?, "/".to_owned()));
@@ -82,12 +82,13 @@ impl Builder {
             let what = redact_url(&remote.origin.name);
             return Err(image::Error::DigestMismatch { what, expected, actual: digest }.into());
         }
-        // No character of it means a pattern.
+        // Escape glob characters so that the name is matched literally.
         let plain = name.chars().flat_map(|c| "\\*?[".contains(c).then_some('\\').into_iter().chain([c])).collect();
         Ok((self.at(remote.origin.clone()).await?, plain))
     }
 
-    /// The name and the digest of a file that the client has fetched; what it sends later must be of that digest.
+    /// Returns the name and digest of a file that the client fetched. Content that the client sends later must match
+    /// this digest.
     async fn file(&self, origin: &Origin) -> Result<(String, Digest)> {
         let context = self.context(origin).await?;
         let names = context.names(b"")?;

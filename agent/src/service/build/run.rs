@@ -1,4 +1,4 @@
-//! RUN: a container of the stage so far, and what it has changed.
+//! The `RUN` instruction: runs a container from the current stage and commits its changes as a layer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::service::blocking;
 use crate::service::upload::Upload;
 use crate::shim_client::{self, Event};
 
-/// So much of a failed program's output is told again at the end.
+/// Number of trailing output bytes repeated in the error message when a process fails.
 const TAIL: usize = 4 << 10;
 
 impl Builder {
@@ -49,7 +49,8 @@ impl Builder {
             key.list(values.flat_map(|(name, value)| [name, value]));
             key.field(&network).list(run.security.iter());
             key.list(run.heredocs.iter().flat_map(|own| [&own.name, &own.content]));
-            // As in BuildKit, how something is mounted counts: a program may see it under another name, or not write to it.
+            // As in BuildKit, mount options are part of the key, because they can change a mount's path or make it
+            // read-only.
             for mount in &run.mounts {
                 key.field(mount);
             }
@@ -77,7 +78,8 @@ impl Builder {
         .await
     }
 
-    /// Refuses what the caller has not allowed. Who gives all RUNs the host's network allows it to each.
+    /// Rejects a `RUN` that needs an entitlement the caller did not grant. `--network host` on the build grants
+    /// `network.host` to every `RUN`.
     fn permit(&self, run: &Run) -> Result<()> {
         let has_host_network = self.start.host_network || self.start.network.as_deref() == Some("host");
         let refused = if run.security.as_deref() == Some("insecure") && !self.start.insecure {
@@ -94,7 +96,8 @@ impl Builder {
         Err(Failure::invalid(message))
     }
 
-    /// What the devices of a RUN are on this node; it goes on without those that it does not require.
+    /// Resolves the CDI devices of a `RUN` on this node. Missing devices are skipped with a warning unless they are
+    /// required.
     async fn devices(&self, run: &Run) -> Result<Vec<DeviceRequest>> {
         let mut device_ids = Vec::new();
         for device in &run.devices {
@@ -149,7 +152,8 @@ impl Builder {
         let contents = Contents { secrets: mounted.secret_data.clone(), configs: mounted.config_data.clone() };
         let request = CreateContainer { spec, network, contents, ..CreateContainer::default() };
         let containers = self.containers.clone();
-        // By itself, so that it is made whole and removed if the build ends meanwhile.
+        // Spawn a separate task, so that creation completes and the container is removed even if the build is cancelled
+        // meanwhile.
         let creating = tokio::spawn(async move {
             let id = containers.create(request).await?.id;
             Ok::<_, crate::Error>((id, Removed { containers, id: Some(id) }))
@@ -167,10 +171,10 @@ impl Builder {
         made
     }
 
-    /// The stage so far as an image that containers can be made from.
+    /// Assembles the stage's current state into a temporary image for creating containers, and returns its ID.
     async fn image_of(&self, state: &State) -> Result<String> {
         let mut config = state.config.clone();
-        // What is for the finished image is not for the making of it.
+        // These settings apply to the finished image, not to build containers.
         config.config.volumes.clear();
         config.config.exposed_ports.clear();
         config.config.healthcheck = None;
@@ -178,12 +182,12 @@ impl Builder {
         Ok(self.hold(image))
     }
 
-    /// What containers are called, if the caller says it.
+    /// Returns the hostname for build containers, if the caller set one.
     fn hostname(&self) -> Option<&str> {
         self.start.args.get(HOSTNAME).map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// What the program has beside, or instead of, what the image's environment has so far.
+    /// Returns the variables that add to or override the image's environment: proxy settings and `ARG` values.
     fn variables(&self, state: &State) -> BTreeMap<String, String> {
         let is_set = |name: &str| state.config.config.env_value(name).is_some();
         let proxies = self.start.args.iter().filter(|(name, _)| Scope::is_proxy(name) && !is_set(name));
@@ -191,7 +195,7 @@ impl Builder {
         proxies.chain(state.scope.values()).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// Runs the container and passes its output on; its exit code, and the last of what it wrote.
+    /// Runs the container and streams its output to the client. Returns the exit code and the tail of the output.
     async fn follow(&self, id: ContainerId, number: u32) -> Result<(i32, String)> {
         let (sender, tail) = (self.client.sender(), Arc::new(Mutex::new(Vec::new())));
         let (done, all) = oneshot::channel();
@@ -225,7 +229,7 @@ impl Builder {
         Ok((waited.exit_code, tail))
     }
 
-    /// What the container has changed, as a layer.
+    /// Stores the container's filesystem changes as a layer.
     async fn taken(&self, id: ContainerId, mounted: &Mounted) -> Result<Made> {
         let newest = self.start.source_date_epoch;
         let task = Task::Layer { mount_points: mounted.targets.clone(), newest };
@@ -241,12 +245,12 @@ impl Builder {
     }
 }
 
-/// The network of a RUN beside that of the whole build: as in BuildKit, `default` says nothing.
+/// Chooses the network mode of a `RUN`. As in BuildKit, `default` falls back to the build's network mode.
 fn network_of<'a>(own: Option<&'a str>, all: Option<&'a str>) -> &'a str {
     own.filter(|own| *own != "default").or(all).unwrap_or("default")
 }
 
-/// Refuses programs that this machine can't run.
+/// Fails if this machine cannot run binaries for `platform`, either natively or through emulation.
 fn permit_platform(platform: &Platform, host: &Platform) -> Result<()> {
     let is_own = (&platform.os, &platform.architecture) == (&host.os, &host.architecture);
     if is_own || (platform.os == host.os && is_interpreted(&platform.architecture)) {
@@ -258,8 +262,8 @@ fn permit_platform(platform: &Platform, host: &Platform) -> Result<()> {
     )))
 }
 
-/// Whether the kernel has an interpreter for programs of another architecture, one that it has open already (flag F): a container
-/// doesn't have its file.
+/// Returns whether `binfmt_misc` has an interpreter for `architecture` with the `F` flag. The flag is required because
+/// the interpreter's file does not exist inside the container.
 fn is_interpreted(architecture: &str) -> bool {
     let name = match architecture {
         "amd64" => "x86_64",
@@ -282,8 +286,8 @@ fn keep_tail(tail: &Mutex<Vec<u8>>, text: &[u8]) {
     }
 }
 
-/// The program and its arguments. A text below the instruction that stands alone is what the shell is given, or if it begins
-/// with `#!` a program of its own; beside a command it is the shell's to read.
+/// Builds the command line of a `RUN`. A lone heredoc is run by the shell, or executed directly if it starts with `#!`.
+/// Heredocs that accompany a command are passed to the shell as part of it.
 fn argv(state: &State, run: &Run) -> Vec<String> {
     let line = match &run.command {
         Command::Exec(args) => return args.clone(),
@@ -302,7 +306,7 @@ fn argv(state: &State, run: &Run) -> Vec<String> {
     }
 }
 
-/// As Docker's history has it: `RUN |1 A=b /bin/sh -c make`.
+/// Formats a `RUN` for the image history as Docker does: `RUN |1 A=b /bin/sh -c make`.
 fn history(state: &State, args: &[String]) -> String {
     let values: Vec<String> = state.scope.values().map(|(name, value)| format!("{name}={value}")).collect();
     match values.is_empty() {
@@ -311,7 +315,7 @@ fn history(state: &State, args: &[String]) -> String {
     }
 }
 
-/// Removes a container whatever becomes of the build.
+/// Removes a build container when dropped, however the build ends.
 struct Removed {
     containers: Containers,
     id: Option<ContainerId>,

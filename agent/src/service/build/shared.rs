@@ -1,4 +1,5 @@
-//! What the platforms of one build share: the Dockerfile, the client and its files, images, and each step that several of them need.
+//! State shared by all platforms of one build: the Dockerfile, the client and its files, base images, and steps that
+//! several platforms need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,42 +27,42 @@ use crate::service::blocking;
 use crate::service::images::{self, ImagesService, Outgoing};
 use crate::{Error, clock};
 
-/// What is looked up or made once, by whoever needs it first.
+/// A value computed once, by the first task that needs it.
 pub type Cell<T> = Arc<OnceCell<T>>;
 
-/// What all platforms share.
+/// The state of one build, shared by all its platforms.
 pub struct Shared {
     service: ImagesService,
     pub(super) containers: Containers,
     pub(super) store: Arc<Store>,
     pub(super) client: Client,
     pub(super) start: wire::BuildStart,
-    /// What every RUN's container has.
+    /// The base spec of every `RUN` container.
     pub(super) template: ContainerSpec,
     pub(super) text: String,
     pub(super) file: Dockerfile,
     pub(super) checks: Checks,
-    /// What is built for, each once.
+    /// The target platforms, without duplicates.
     pub(super) platforms: Vec<Platform>,
     pub(super) scratch: Scratch,
-    /// Seconds since the epoch; SOURCE_DATE_EPOCH if there is one.
+    /// The build time in seconds since the Unix epoch, or `SOURCE_DATE_EPOCH` if it is set.
     pub(super) now: i64,
     contexts: Mutex<BTreeMap<Origin, Cell<Arc<Context>>>>,
-    /// By name and platform.
+    /// Resolved images, by name and platform.
     images: Mutex<BTreeMap<(String, String), Cell<Image>>>,
-    /// By key, and whether the cache may have them.
+    /// Started steps, by cache key and whether the cache may be used.
     steps: Mutex<BTreeMap<(Key, bool), Cell<CacheRecord>>>,
-    /// Names of steps that are nothing but told of.
+    /// Names of steps without work that have already been reported to the client.
     told: Mutex<BTreeSet<String>>,
-    /// What was made and looked up stays until the end.
+    /// Leases that keep created and cached layers until the build ends.
     leases: Mutex<Vec<Lease>>,
     held: Mutex<Vec<HeldImage>>,
-    /// Steps that others have made.
+    /// The steps available in the `--cache-from` caches, loaded on first use.
     pub(super) offered: OnceCell<Offered>,
 }
 
 impl Shared {
-    /// Reads the Dockerfile.
+    /// Parses the Dockerfile and the build options.
     pub fn new(service: ImagesService, client: Client, mut start: wire::BuildStart) -> Result<Shared> {
         let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
         let text = text.map_err(|_| Failure::invalid(format!("{} is not UTF-8", start.name)))?;
@@ -97,7 +98,7 @@ impl Shared {
         })
     }
 
-    /// The client's files at a place.
+    /// Returns the build context for `origin`, requesting its file list from the client on first use.
     pub(super) async fn context(&self, origin: &Origin) -> Result<Arc<Context>> {
         if *origin == Origin::default()
             && let Some(problem) = &self.start.context_problem
@@ -122,7 +123,7 @@ impl Shared {
         made.await.cloned()
     }
 
-    /// The image of this name, which is pulled if it isn't here.
+    /// Returns the image with this name, pulling it if it is not present locally.
     pub(super) async fn image(&self, name: &str, platform: &Platform) -> Result<Image> {
         let key = (name.to_owned(), platform.to_string());
         let cell = lock(&self.images).entry(key).or_default().clone();
@@ -154,7 +155,7 @@ impl Shared {
         Ok(image)
     }
 
-    /// The image that a name means here, or at its registry.
+    /// Returns the local image with this name, or pulls it if it is missing or `--pull` is set.
     async fn named(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
         let found = if self.start.pull { None } else { self.find(name, platform).await? };
         match found {
@@ -173,7 +174,8 @@ impl Shared {
         Ok(found.await?)
     }
 
-    /// Brings an image. The name goes on meaning the node's own platform, so that one of another comes by its digest.
+    /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
+    /// node's platform.
     async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
         let (credentials, mut reference) = (self.client.credentials(name).await?, name.to_owned());
         if *platform != Platform::host() {
@@ -194,7 +196,8 @@ impl Shared {
         self.find(&reference, platform).await?.ok_or_else(missing)
     }
 
-    /// What a name of the cluster's own registry means for another platform. It comes with all others, which managers have already.
+    /// Resolves a cluster registry image for another platform. All platforms of the image are fetched, which managers
+    /// already have.
     async fn published(&self, name: Reference, platform: &Platform) -> Result<Image> {
         let sources = self.containers.sources();
         let known = match name.digest() {
@@ -212,14 +215,14 @@ impl Shared {
         Ok(blocking("reading an image", move || Ok(store.image_for(&name, &top, &wanted)?)).await?)
     }
 
-    /// Pushes what a name means here, or of several images what lists them; the digest at the registry.
+    /// Pushes the local image `name`, or an index of `images` if there are several. Returns the digest in the registry.
     pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
         let (reference, credentials) = (name.to_owned(), self.client.credentials(name).await?);
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
         self.followed(step, images::push(&self.service, request).await?).await
     }
 
-    /// Tells how layers come along; the digest of the last that is done.
+    /// Forwards layer progress to the client. Returns the digest of the last completed image.
     async fn followed(&self, step: u32, mut news: Outgoing<wire::Progress>) -> Result<Option<String>> {
         let mut digest = None;
         while let Some(progress) = news.next().await {
@@ -234,12 +237,12 @@ impl Shared {
         Ok(digest)
     }
 
-    /// A step, of whose outcome nobody else begins to make the same.
+    /// Returns the cell for a step's result, which ensures that identical steps run only once.
     pub(super) fn under_way(&self, key: Key, cached: bool) -> Cell<CacheRecord> {
         lock(&self.steps).entry((key, cached)).or_default().clone()
     }
 
-    /// Tells of a step that needs no work, once for all platforms.
+    /// Reports a step that needs no work, once for all platforms.
     pub(super) async fn mention(&self, name: String) -> Result<()> {
         if lock(&self.told).insert(name.clone()) {
             let step = self.client.begin(name).await?;
@@ -248,12 +251,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Keeps something from collection until the build is over.
+    /// Protects leased content from garbage collection until the build ends.
     pub(super) fn keep(&self, lease: Lease) {
         lock(&self.leases).push(lease);
     }
 
-    /// As [`Shared::keep`], of an image that nobody else knows; its id.
+    /// Keeps an image that is private to this build available until the build ends, and returns its ID.
     pub(super) fn hold(&self, image: Image) -> String {
         let held = self.store.hold(image);
         let id = held.id().to_string();
@@ -262,7 +265,7 @@ impl Shared {
     }
 }
 
-/// Reads `--platform`: none means the node's own.
+/// Parses `--platform`. An empty value selects the node's platform.
 fn platforms(text: &str) -> Result<Vec<Platform>> {
     if text.is_empty() {
         return Ok(vec![Platform::host()]);

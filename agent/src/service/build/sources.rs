@@ -1,4 +1,4 @@
-//! Where COPY and mounts take files from: the client, a stage, an image.
+//! File sources for `COPY` and mounts: a build context, a stage or an image.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use super::failure::{Failure, Result};
 use super::state::State;
 use crate::service::blocking;
 
-/// A tree to take files from.
+/// A file tree that an instruction reads from.
 #[derive(Clone)]
 pub enum Source {
-    /// The client's.
+    /// A build context on the client.
     Context(Origin, Arc<Context>),
-    /// Of layers.
+    /// The layers of a stage or an image.
     Layers(Arc<State>),
 }
 
 impl Builder {
-    /// What `--from` means; none: the client's files.
+    /// Resolves `--from`. `None` selects the main build context.
     pub(super) async fn source(self: &Arc<Builder>, from: Option<&str>) -> Result<Source> {
         let Some(from) = from else { return self.at(Origin::default()).await };
         match Graph::source(&self.file, &self.options, from).map_err(Failure::invalid)? {
@@ -39,7 +39,7 @@ impl Builder {
         }
     }
 
-    /// The client's files at a place.
+    /// Returns the client's build context for `origin` as a source.
     pub(super) async fn at(&self, origin: Origin) -> Result<Source> {
         let context = self.context(&origin).await?;
         Ok(Source::Context(origin, context))
@@ -52,13 +52,14 @@ impl Builder {
         Ok(Source::Layers(Arc::new(State { config: image.config, ..state })))
     }
 
-    /// A context as one layer.
+    /// Converts a named build context into a single layer.
     pub(super) async fn whole_context(self: &Arc<Builder>, name: &str) -> Result<Option<BuiltLayer>> {
         let source = self.at(Origin::context(name)).await?;
         Ok(self.subtree(&source, "/").await?.0)
     }
 
-    /// What is at `path` of a source as a layer by itself, and whether it is one file, which is called `file` there.
+    /// Copies `path` from a source into a separate layer. Also returns whether `path` is a single file, in which case
+    /// it is named `file` in the layer.
     pub(super) async fn subtree(
         self: &Arc<Builder>,
         source: &Source,
@@ -83,7 +84,7 @@ impl Builder {
         Ok((layer, is_file))
     }
 
-    /// The tree itself; layers are unpacked.
+    /// Returns the source's file tree, unpacking its layers if necessary.
     pub(super) async fn files(&self, source: &Source) -> Result<Box<dyn Files + Send>> {
         match source {
             Source::Context(_, context) => Ok(Box::new(Shared(context.clone()))),
@@ -91,7 +92,7 @@ impl Builder {
         }
     }
 
-    /// What COPY's sources mean there.
+    /// Selects the files that match the source patterns of a `COPY`.
     pub(super) async fn choose(
         &self,
         source: &Source,
@@ -108,7 +109,8 @@ impl Builder {
     }
 
     /// Selects the source of a mount: one file or directory. As in BuildKit, `path` is not a pattern. Several matches
-    /// could write through each other's symlinks, in a directory that the host then mounts (compare Buildah CVE-2024-1753).
+    /// could write through each other's symlinks, in a directory that the host then mounts (compare Buildah
+    /// CVE-2024-1753).
     pub(super) async fn choose_path(&self, source: &Source, path: &str) -> Result<Selection> {
         let path = path.to_owned();
         self.select_with(source, move |files| select_path(files, &path)).await
@@ -135,7 +137,7 @@ impl Builder {
         })
     }
 
-    /// Adds what is selected to a key, by its content.
+    /// Adds the contents of the selected files to a cache key.
     pub(super) async fn describe(
         &self,
         source: &Source,
@@ -154,7 +156,7 @@ impl Builder {
         Ok(key.await?)
     }
 
-    /// Has the client send what is selected.
+    /// Requests the contents of the selected files from the client, if the source is a build context.
     pub(super) async fn fetch(&self, source: &Source, selection: &Selection) -> Result<()> {
         let Source::Context(origin, context) = source else { return Ok(()) };
         let wanted = context.without_content(selection.paths());
@@ -162,7 +164,7 @@ impl Builder {
     }
 }
 
-/// A context that others use too.
+/// Adapts a shared build context to the [`Files`] trait.
 struct Shared(Arc<Context>);
 
 impl Files for Shared {

@@ -1,6 +1,6 @@
-//! `RUN --mount=type=ssh`: a socket in the container that stands for an SSH agent of the client's.
+//! `RUN --mount=type=ssh`: a socket in the container that forwards to an SSH agent on the client.
 //!
-//! A program may list the agent's keys and have it sign, and nothing else; each message is passed on by itself
+//! A process may only list the agent's keys and request signatures. Each message is forwarded individually
 //! (draft-miller-ssh-agent).
 
 use std::os::fd::AsRawFd;
@@ -17,30 +17,30 @@ use super::builder::Builder;
 use super::failure::Result;
 use crate::Error;
 
-/// The longest message, as OpenSSH has it.
+/// Maximum message size in bytes, the same as in OpenSSH.
 const MESSAGE_MAX: u32 = 256 << 10;
-/// How many programs may ask at once.
+/// Maximum number of concurrent connections to the socket.
 const CLIENTS: usize = 32;
-/// `SSH_AGENT_FAILURE`, with its length before it.
+/// The `SSH_AGENT_FAILURE` message, including its length prefix.
 const FAILURE: &[u8] = &[0, 0, 0, 1, 5];
-/// `SSH_AGENTC_REQUEST_IDENTITIES` and `SSH_AGENTC_SIGN_REQUEST`.
+/// The permitted message types: `SSH_AGENTC_REQUEST_IDENTITIES` and `SSH_AGENTC_SIGN_REQUEST`.
 const ALLOWED: [u8; 2] = [11, 13];
 
-/// A socket that is answered as long as this value is there.
+/// A forwarded SSH agent socket, served until this value is dropped.
 pub struct Agent {
     pub path: PathBuf,
     _work: JoinSet<()>,
 }
 
 impl Builder {
-    /// Opens a socket for the agent `id`.
+    /// Opens a socket that forwards to the client's SSH agent `id`.
     pub(super) fn agent(self: &Arc<Builder>, id: &str, (mode, uid, gid): (u32, u32, u32)) -> Result<Agent> {
         let dir = self.scratch.path().join(format!("ssh-{}", crate::random::bits128()?));
         std::fs::create_dir(&dir).map_err(Error::io("make", &dir))?;
         let path = dir.join("agent");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let handle = rustix::fs::open(&dir, flags, Mode::empty()).map_err(Error::io("open", &dir))?;
-        // A path of any length fits into an address this way.
+        // Bind through `/proc/self/fd` to avoid the length limit on Unix socket paths.
         let short = format!("/proc/self/fd/{}/agent", handle.as_raw_fd());
         let listener = UnixListener::bind(short).map_err(Error::io("listen at", &path))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
@@ -59,13 +59,14 @@ impl Builder {
             }
             let (builder, id) = (self.clone(), id.clone());
             clients.spawn(async move {
-                // Whoever breaks off, or speaks something else, is left alone.
+                // Ignore peers that disconnect or do not speak the agent protocol.
                 let _ = builder.converse(stream, &id).await;
             });
         }
     }
 
-    /// Asks to the end also where the program that wants to know has ended meanwhile: the client's next answer is for somebody else.
+    /// Forwards one message in a separate task, so that the exchange completes even if the requesting process exits.
+    /// Otherwise the next request would receive this response.
     async fn ask_agent(self: &Arc<Builder>, id: &str, message: Vec<u8>) -> Option<Vec<u8>> {
         let (builder, id) = (self.clone(), id.to_owned());
         tokio::spawn(async move { builder.client.ask_agent(&id, message).await.ok() }).await.ok().flatten()

@@ -1,4 +1,4 @@
-//! One stage: its base, then its instructions one after the other.
+//! Builds one stage: resolves its base, then runs its instructions in order.
 
 use std::sync::Arc;
 
@@ -16,27 +16,28 @@ use super::state::State;
 use crate::clock;
 use crate::service::blocking;
 
-/// What a step makes.
+/// The layer that a step produced, with its lease, or `None` if the step changed nothing.
 pub type Made = Option<(BuiltLayer, Lease)>;
 
-/// A step of a stage, for people and for the cache.
+/// A build step, with its display name and cache keys.
 pub struct Step<'a> {
-    /// `[stage 2/5] RUN make`.
+    /// The name shown in progress output, such as `[stage 2/5] RUN make`.
     pub name: String,
-    /// As the image's history has it.
+    /// The step's entry in the image history.
     pub created_by: String,
-    /// What it is known by.
+    /// The step's cache key.
     pub key: Key,
-    /// What it is known by if only the content counts that it takes from other stages, not what that was made by. To find out costs reading it.
+    /// A secondary cache key based on the content taken from other stages rather than on how that content was built. It
+    /// is computed lazily because it requires reading the files.
     pub same: Option<BoxFuture<'a, Result<Key>>>,
 }
 
-/// Where in a stage its steps are.
+/// The current position within a stage, used to number its steps.
 pub struct Place<'a> {
     pub(super) index: usize,
     pub(super) stage: &'a Stage,
     platform: Platform,
-    /// Of steps that make layers: how many there are, and how many are done.
+    /// The number of steps in the stage that create layers. `done` counts those already started.
     total: usize,
     done: usize,
 }
@@ -46,7 +47,7 @@ fn makes_layers(kind: &Kind) -> bool {
 }
 
 impl Builder {
-    /// Makes a stage.
+    /// Builds a stage and returns its final state.
     pub(super) async fn stage(self: &Arc<Builder>, index: usize) -> Result<State> {
         let stage = &self.file.stages[index];
         let mut state = self.base(index).await.map_err(|failure| failure.at(stage.span))?;
@@ -66,13 +67,15 @@ impl Builder {
         for instruction in triggers.iter().chain(&stage.instructions) {
             let done = self.instruction(&mut place, &mut state, instruction).await;
             done.map_err(|failure| failure.at(instruction.span))?;
-            // Instructions without a layer never wait. Thousands of them must not occupy a thread of the daemon.
+            // Instructions that create no layer never await. Yield so that thousands of them do not block a daemon
+            // thread.
             tokio::task::yield_now().await;
         }
         Ok(state)
     }
 
-    /// The name of the next step: `[builder 2/5] RUN make`, of several platforms `[linux/amd64->arm64 builder 2/5] RUN make`.
+    /// Returns the display name of the next step, such as `[builder 2/5] RUN make`. In a multi-platform build the name
+    /// is `[linux/amd64->arm64 builder 2/5] RUN make`.
     pub(super) fn title(&self, place: &mut Place<'_>, state: &State, text: &str) -> String {
         place.done += 1;
         let (own, target) = (&place.platform, &self.options.platform);
@@ -94,7 +97,7 @@ impl Builder {
         format!("[{platform}{name}{:>width$}/{}] {line}", place.done, place.total)
     }
 
-    /// Whether a context of the caller's takes the place of the whole stage.
+    /// Returns whether a named build context replaces the entire stage.
     fn replaced(&self, index: usize) -> bool {
         let name = self.file.stages[index].name.as_ref();
         name.is_some_and(|name| self.options.contexts.contains(name))
@@ -151,7 +154,7 @@ impl Builder {
         }
     }
 
-    /// Instructions that make no layer.
+    /// Applies an instruction that changes only metadata and creates no layer.
     fn edit(&self, state: &mut State, instruction: &Instruction, kind: &Kind) -> Result<()> {
         let escape = self.file.directives.escape;
         match kind {
@@ -172,7 +175,7 @@ impl Builder {
                         state.scope.give_way(|name| names.iter().any(|set| set.as_deref() == Ok(name)));
                     }
                     Kind::Cmd(_) => state.has_cmd = true,
-                    // A command of the base belongs to the base's entrypoint.
+                    // An inherited `CMD` belongs to the base image's entrypoint, so reset it.
                     Kind::Entrypoint(_) if !state.has_cmd => state.config.config.cmd = None,
                     _ => {}
                 }
@@ -215,13 +218,13 @@ impl Builder {
         .await
     }
 
-    /// Text with the stage's variables in it.
+    /// Expands the stage's variables in `text`.
     pub(super) fn expand(&self, state: &State, text: &str) -> Result<String> {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         Expander::new(&lookup, self.file.directives.escape).word(text).map_err(Failure::invalid)
     }
 
-    /// The merged view of a stage's layers, unpacked.
+    /// Unpacks a stage's layers and returns their merged view.
     pub(super) async fn root(&self, state: &State) -> Result<MergedRoot> {
         let image = image::Store::assemble(&state.config, &state.layers)?;
         let (store, unpacker) = (self.store.clone(), self.containers.unpacker().clone());
@@ -235,7 +238,7 @@ impl Builder {
         Ok(root)
     }
 
-    /// Does a step, or takes what it made earlier. What other stages or platforms need too is done once.
+    /// Runs a step, or reuses its cached result. A step that several stages or platforms need runs only once.
     pub(super) async fn step<F: Future<Output = Result<Made>>>(
         &self,
         place: &Place<'_>,
@@ -271,7 +274,7 @@ impl Builder {
         self.start.source_date_epoch.map_or(key, |epoch| dated(&key, epoch))
     }
 
-    /// What a step has made, and whether that was known.
+    /// Returns a step's result from the cache or by building it, and whether it was a cache hit.
     async fn done<F: Future<Output = Result<Made>>>(
         &self,
         state: &State,
@@ -320,11 +323,11 @@ impl Builder {
     }
 }
 
-/// The user and group that `USER`'s text means in an image.
+/// Resolves a `USER` value to a UID and GID in an image's root filesystem.
 pub fn owner_of(root: &MergedRoot, user: &str) -> crate::Result<(u32, u32)> {
     let only_numbers = !user.is_empty() && user.bytes().all(|b| b.is_ascii_digit());
     if only_numbers {
-        // A number without a group is the group too, as in BuildKit.
+        // As in BuildKit, a numeric user without a group is also used as the GID.
         let user = model::user::UserDatabase::default().resolve(user)?;
         return Ok((user.uid, user.uid));
     }
@@ -332,7 +335,7 @@ pub fn owner_of(root: &MergedRoot, user: &str) -> crate::Result<(u32, u32)> {
     Ok((user.uid, user.gid))
 }
 
-/// A path as it is seen from the working directory; a slash at its end stays.
+/// Resolves `path` against the stage's working directory, preserving a trailing slash.
 pub fn absolute(state: &State, path: &str) -> String {
     let working_dir = &state.config.config.working_dir;
     let whole = if path.starts_with('/') { path.to_owned() } else { format!("{working_dir}/{path}") };

@@ -1,4 +1,4 @@
-//! What a stage has come to so far.
+//! The intermediate state of a build stage.
 
 use image::Digest;
 use image::build::{Key, KeyWriter, steps};
@@ -6,26 +6,25 @@ use image::dockerfile::Scope;
 use image::manifest::{History, ImageConfig, Platform};
 use image::store::BuiltLayer;
 
-/// PATH of an image that begins with nothing, or with one that has none.
+/// The `PATH` for an image built from `scratch` or from a base image that sets none.
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A stage: its image so far, and its variables.
+/// The image that a stage has built so far, and the stage's variables.
 #[derive(Debug, Clone)]
 pub struct State {
-    /// The image's config.
     pub config: ImageConfig,
-    /// Its layers, bottom first.
+    /// The image's layers, lowest first.
     pub layers: Vec<BuiltLayer>,
-    /// What ARG has declared.
+    /// The variables declared with `ARG`.
     pub scope: Scope,
-    /// When its last layer was made, seconds since the epoch.
+    /// Creation time of the last layer, in seconds since the Unix epoch.
     pub created: i64,
-    /// CMD was said in this stage.
+    /// Whether this stage has a `CMD` instruction.
     pub has_cmd: bool,
 }
 
 impl State {
-    /// Of nothing.
+    /// Creates the state for `FROM scratch`.
     pub fn scratch(platform: &Platform, now: i64) -> State {
         let mut config = ImageConfig {
             architecture: platform.architecture.clone(),
@@ -38,7 +37,8 @@ impl State {
         State { config, layers: Vec::new(), scope: Scope::default(), created: now, has_cmd: false }
     }
 
-    /// Of an image. As in BuildKit, one without a PATH, such as an imported one, gets the usual one.
+    /// Creates the state for a base image. As in BuildKit, an image without a `PATH`, such as an imported one, gets the
+    /// default.
     pub fn of_image(mut config: ImageConfig, layers: Vec<BuiltLayer>, created: i64) -> State {
         if config.config.env_value("PATH").is_none() {
             config.config.env.push(PATH.to_owned());
@@ -46,25 +46,26 @@ impl State {
         State { config, layers, scope: Scope::default(), created, has_cmd: false }
     }
 
-    /// The chain id of its layers.
+    /// Returns the chain ID of the layers.
     pub fn chain(&self) -> Option<Digest> {
         self.chain_with(None)
     }
 
-    /// As [`State::chain`], with one more layer.
+    /// Returns the chain ID that the layers would have with `layer` added on top.
     pub fn chain_with(&self, layer: Option<&BuiltLayer>) -> Option<Digest> {
         let diff_ids: Vec<Digest> = self.layers.iter().chain(layer).map(|layer| layer.diff_id).collect();
         image::chain_ids(&diff_ids).pop()
     }
 
-    /// A key that begins with what is below.
+    /// Starts a cache key that depends on the layers built so far.
     pub fn key(&self, kind: &str) -> KeyWriter {
         let mut key = KeyWriter::new(kind);
         key.field(self.chain().map(|chain| chain.to_string()).unwrap_or_default());
         key
     }
 
-    /// Adds what a step has made; others find the layer by the step's key in the image's history.
+    /// Appends a step's result. The cache key is recorded in the image history so that other builds can use the image
+    /// as a cache.
     pub fn push(&mut self, layer: Option<BuiltLayer>, created: i64, created_by: String, key: Option<&Key>) {
         let empty_layer = layer.is_none().then_some(true);
         self.layers.extend(layer);
@@ -72,7 +73,7 @@ impl State {
         self.note(created_by, empty_layer, key.map(steps::comment));
     }
 
-    /// Adds an instruction that makes no layer.
+    /// Appends a history entry for an instruction that creates no layer.
     pub fn note_empty(&mut self, created_by: String) {
         self.note(created_by, Some(true), None);
     }

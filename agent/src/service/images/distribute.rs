@@ -1,4 +1,4 @@
-//! `distribute`: a connection within a stream, on which images are read and brought as registries have it.
+//! Serves the registry HTTP API, for reading and uploading images, over a connection tunneled through a gRPC stream.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub async fn distribute(service: &ImagesService, incoming: Streaming<Piece>) -> 
     let (outgoing, pieces) = mpsc::channel(PIECES);
     let (stream, moved) = carried::carry(incoming, outgoing, Ok);
     let (copies, containers) = (Arc::clone(service.copies()), service.containers().clone());
-    // By itself: what has come of a blob when the client is cut off is still written.
+    // Spawn a separate task, so that blob data already received is still written if the client disconnects.
     tokio::spawn(moved);
     tokio::spawn(async move {
         let named = |name: &Reference, id: &Digest| {

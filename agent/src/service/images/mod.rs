@@ -1,4 +1,5 @@
-//! Images: the node's own rpcs here; `orca.image.v1.Images` in [`server`], with [`names`], [`save`], [`distribute`] and [`registry`].
+//! Image RPCs. This file has those of the node service. `orca.image.v1.Images` is in [`server`], with handlers in
+//! [`names`], [`save`], [`distribute`] and [`registry`].
 
 mod distribute;
 mod names;
@@ -88,13 +89,13 @@ pub async fn load_image(
     Ok(wire::LoadImageReply { loaded: loaded.into_iter().flat_map(name).collect() })
 }
 
-/// Tells users what has become of an image.
+/// Emits an image event.
 pub fn tell(service: &NodeService, action: &str, id: &str, name: Option<String>) {
     let name = name.unwrap_or_else(|| id.to_owned());
     service.containers().events().record(Kind::Image, action, id, &[("name", name)]);
 }
 
-/// Every image is shown whole; there are no intermediate ones that only `all` would show.
+/// Lists images. There are no intermediate images, so `all` has no effect.
 pub async fn list_images(
     service: &NodeService,
     request: wire::ListImagesRequest,
@@ -115,7 +116,7 @@ pub async fn list_images(
     Ok(wire::ListImagesReply { images })
 }
 
-/// Whether `name` is the wanted one, or of the wanted repository if that has no tag.
+/// Returns whether `name` matches `wanted`. A reference without a tag matches every tag of its repository.
 fn is_named(name: &str, wanted: &Reference) -> bool {
     let Ok(name) = name.parse::<Reference>() else { return false };
     name.name() == wanted.name() && wanted.tag().is_none_or(|tag| name.tag() == Some(tag))
@@ -133,7 +134,7 @@ pub async fn inspect_image(service: &NodeService, request: wire::InspectImageReq
     Ok(blocking("reading an image", read).await?)
 }
 
-/// How many images are looked for at once.
+/// Maximum number of missing images looked up concurrently.
 const AT_ONCE: usize = 8;
 
 pub async fn missing_images(
@@ -165,7 +166,7 @@ pub async fn missing_images(
     Ok(wire::MissingImagesReply { images })
 }
 
-/// How many containers use each image.
+/// Counts the containers that use each image.
 fn users(containers: &Containers) -> BTreeMap<String, u32> {
     let mut users = BTreeMap::new();
     for container in containers.list() {
@@ -198,7 +199,7 @@ fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) ->
     })
 }
 
-/// Removes by Docker's rules, and the content that nothing holds any more.
+/// Removes an image following Docker's rules, and deletes content that is no longer referenced.
 pub async fn remove_image(
     service: &NodeService,
     request: wire::RemoveImageRequest,
@@ -217,7 +218,7 @@ pub async fn remove_image(
         match removal {
             Removal::Untagged(name) => {
                 tell(service, "untag", name, Some(name.clone()));
-                // What the managers share goes at all of them.
+                // A cluster registry tag is removed on all managers.
                 if let Some(name) = name.parse().ok().filter(is_published) {
                     service.containers().sources().withdraw(service.containers().images(), &name).await;
                 }

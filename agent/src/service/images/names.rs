@@ -1,4 +1,4 @@
-//! `tag`, `history` and `prune`.
+//! The image `Tag`, `History` and `Prune` RPCs.
 
 use std::time::Duration;
 
@@ -83,7 +83,8 @@ pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Resu
     Ok(reply)
 }
 
-/// The time that a value of `until` means, in seconds: RFC 3339, seconds since 1970, or how long ago (`1h30m`, `2d`).
+/// Parses an `until` filter into seconds since the Unix epoch. Accepts RFC 3339, a Unix timestamp, or a duration before
+/// `now` such as `1h30m` or `2d`.
 pub fn until(text: &str, now: i64) -> Option<i64> {
     if let Some(time) = parse_rfc3339(text.as_bytes()) {
         return Some(time.0.div_euclid(1_000_000_000));
@@ -98,7 +99,7 @@ pub fn until(text: &str, now: i64) -> Option<i64> {
     now.checked_sub(i64::try_from(ago.as_secs()).ok()?)
 }
 
-/// Go's durations, and days.
+/// Parses a Go-style duration, with `d` for days as an additional unit.
 fn duration(text: &str) -> Option<Duration> {
     let mut total = Duration::ZERO;
     let mut rest = text;

@@ -1,4 +1,4 @@
-//! `pull`, `push`, `login`, and what a name means at its registry.
+//! RPCs that contact a registry: pull, push, login and resolving a tag to a digest.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use super::{blocking, now_seconds, platform};
 use crate::Error;
 use crate::published::is_published;
 
-/// How long a registry may take to say what a name means.
+/// Timeout for resolving a tag at its registry.
 const RESOLVE: Duration = Duration::from_secs(15);
-/// News that wait for a slow client.
+/// Number of progress events buffered for a slow client.
 const AHEAD: usize = 64;
 
 pub async fn pull(service: &ImagesService, request: wire::PullRequest) -> Result<Outgoing<wire::Progress>, Status> {
@@ -99,7 +99,7 @@ pub async fn get_registries(
     })
 }
 
-/// What tasks of this node wait for.
+/// Lists the image pulls that this node's tasks are waiting for.
 pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> Result<wire::ListPullsReply, Status> {
     let pulls = service.containers().sources().pulls().list().into_iter().map(|pull| {
         let (current, total) = pull.bytes();
@@ -127,7 +127,8 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
     let looking = blocking("looking at an image", move || {
         let image = found.image.or_else(|| store.image_of(&found.digest));
         let is_same = |current: &Digest| image.is_some() && store.image_of(current).or(elsewhere) == image;
-        // An image that was pushed since has another digest and is the same: the service's tasks go on.
+        // Pushing an image can change its digest without changing its content. Keep the current digest so that the
+        // service's tasks are not replaced.
         let digest = current.filter(is_same).unwrap_or(found.digest);
         let platforms = if found.platforms.is_empty() { store.platforms(&digest) } else { found.platforms };
         Ok((digest, platforms))
@@ -138,8 +139,8 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
     Ok(wire::ResolveReply { digest: digest.to_string(), platforms })
 }
 
-/// Resolves a tag for a service. An image that was built, loaded or copied on this manager wins, then one on another manager,
-/// then the registry's, then one that a manager pulled earlier. Tags on workers never count (ADR 18).
+/// Resolves a tag for a service. In order of preference it uses an image built, loaded or copied on this manager, one
+/// on another manager, the registry's, and one that a manager pulled earlier. Tags on workers are never used (ADR 18).
 async fn resolve_for_cluster(
     service: &ImagesService,
     name: Reference,
@@ -173,7 +174,7 @@ async fn resolve_for_cluster(
     )))
 }
 
-/// Who one is at a registry.
+/// Converts registry credentials from their protobuf form.
 pub fn credentials(credentials: wire::Credentials) -> Credentials {
     let wire::Credentials { username, password, identity_token } = credentials;
     match identity_token.filter(|token| !token.is_empty()) {
@@ -182,7 +183,7 @@ pub fn credentials(credentials: wire::Credentials) -> Credentials {
     }
 }
 
-/// What tells users that an image has been pulled or pushed.
+/// Returns a callback that emits the event for a completed pull or push.
 fn noted(
     service: &ImagesService,
     action: &'static str,
@@ -194,7 +195,8 @@ fn noted(
     move || containers.events().of_transfer(action, &name)
 }
 
-/// Does `work`, which is `noted` when it has gone well, and sends its news; a client that goes away ends it.
+/// Runs `work` and streams its progress to the client. Calls `on_success` if it succeeds, and cancels it if the client
+/// disconnects.
 fn tell<F>(noted: impl FnOnce() + Send + 'static, work: impl FnOnce(Reporter) -> F) -> Outgoing<wire::Progress>
 where
     F: Future<Output = image::registry::Result<()>> + Send + 'static,

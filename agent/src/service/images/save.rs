@@ -1,4 +1,4 @@
-//! `save`: an archive, as it is written.
+//! The `Save` RPC, which streams an image archive as it is written.
 
 use std::io::{self, Write};
 
@@ -12,9 +12,9 @@ use super::server::{ImagesService, Outgoing};
 use crate::Error;
 use crate::events::Kind;
 
-/// Bytes of a message.
+/// Maximum size in bytes of one message.
 const CHUNK: usize = 256 << 10;
-/// Chunks that wait for a slow client.
+/// Number of chunks buffered for a slow client.
 const AHEAD: usize = 4;
 
 pub async fn save(service: &ImagesService, request: wire::SaveRequest) -> Result<Outgoing<wire::SaveChunk>, Status> {
@@ -30,14 +30,14 @@ pub async fn save(service: &ImagesService, request: wire::SaveRequest) -> Result
             Ok(saved) => saved.iter().map(ToString::to_string).for_each(|id| {
                 containers.events().record(Kind::Image, "save", &id, &[("name", id.clone())]);
             }),
-            // A client that has gone needs no answer.
+            // Ignore a send failure, since it means that the client has disconnected.
             Err(error) => drop(sender.blocking_send(Err(Error::from(error).into()))),
         }
     });
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Sends what is written.
+/// A writer that sends its data to the client as `SaveChunk` messages.
 struct Chunks(mpsc::Sender<Result<wire::SaveChunk, Status>>);
 
 impl Write for Chunks {

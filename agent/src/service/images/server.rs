@@ -1,4 +1,4 @@
-//! `orca.image.v1.Images`: registries, names, archives and copies.
+//! The `orca.image.v1.Images` service: registry operations, tags, archives, image copies and builds.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::super::build;
 use super::{distribute, names, registry, save};
 use crate::containers::Containers;
 
-/// A server stream. Its channel is bounded, so a client that doesn't read is waited for.
+/// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 pub type Outgoing<T> = ReceiverStream<Result<T, Status>>;
 
-/// The server.
+/// The implementation of the `orca.image.v1.Images` gRPC service.
 #[derive(Clone)]
 pub struct ImagesService {
     containers: Containers,
@@ -25,18 +25,18 @@ pub struct ImagesService {
 }
 
 impl ImagesService {
-    /// A server of the images of these containers' node.
+    /// Creates the service for the image store that `containers` uses.
     pub fn new(containers: Containers) -> Self {
         let copies = Arc::new(Copies::new(Arc::clone(containers.images())));
         Self { containers, copies }
     }
 
-    /// As what tonic routes to, with the message bound that clients have too.
+    /// Wraps the service in a tonic server with the same message size limit as clients use.
     pub fn into_server(self) -> ImagesServer<Self> {
         ImagesServer::new(self).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
-    /// The node's containers.
+    /// Returns the node's container manager.
     pub fn containers(&self) -> &Containers {
         &self.containers
     }
@@ -50,7 +50,7 @@ impl ImagesService {
     }
 }
 
-/// Writes methods that hand the message over to a function of the same name in a module of this room.
+/// Implements each RPC by calling the function of the same name in the given module.
 macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]

@@ -1,9 +1,9 @@
-//! How often a policy runs a container again, and how long it waits before.
+//! Tests of restart limits and restart delays.
 
 use super::*;
 
-/// Ends with code 1 after runs of so many seconds, each followed at once by the next one, until the policy gives up or has had its way
-/// twenty times: how often it has run the container again.
+/// Repeatedly exits with code 1 after runs of `seconds` each, until the policy stops restarting or has restarted 20
+/// times. Returns the number of restarts.
 fn crash(life: &mut Life, seconds: u32) -> u32 {
     for restarts in 0..20 {
         life.after(SECOND * seconds);
@@ -29,11 +29,11 @@ fn on_failure(max_attempts: u64, window: Option<u32>) -> Policy {
 fn all_restarts_count_or_those_within_the_window() {
     for (max_attempts, window, seconds, expected) in [
         (3, None, 0, 3),
-        // However long they last.
+        // Without a window, restarts count however long the runs last.
         (3, None, 30, 3),
         (3, None, 100_000, 3),
         (3, Some(0), 30, 3),
-        // At the end of a run the restarts of 30, 60 and 90 s ago count.
+        // When a run exits, the restarts of 30, 60 and 90 s ago count.
         (3, Some(100), 30, 3),
         (3, Some(90), 30, 20),
         (1, Some(31), 30, 1),
@@ -53,7 +53,7 @@ fn a_user_and_the_next_boot_begin_anew() {
     assert_eq!(life.machine.restart_count(), 0);
     life.started();
     for _ in 0..5 {
-        // The node goes down, and its next daemon finds that the container has ended.
+        // The node goes down, and the next daemon finds that the container has exited.
         life.machine = Machine::resume(life.machine.policy().clone(), life.machine.save());
         life.after(SECOND);
         life.exited(255);
@@ -77,7 +77,7 @@ fn a_clock_that_is_set_changes_neither_the_window_nor_the_waits() {
         }
         life.set_by = jump;
         assert_eq!(crash(&mut life, 1), 1, "the third");
-        // Two short runs, and a long one in which the clock is set.
+        // Two short runs, then a long one during which the clock is changed.
         let mut life = Life::running(policy(RestartCondition::Always));
         for (seconds, set_by, wait) in [(1, 0, 100), (1, jump, 200), (10, 0, 100)] {
             life.set_by = set_by;
@@ -114,7 +114,7 @@ fn what_a_user_has_killed_rests() {
             (life.machine.phase(), life.machine.task_state(), life.machine.is_stopped())
         };
         let always = policy(RestartCondition::Always);
-        // Managers may start it anew, as they have not been told that it is to rest.
+        // The managers may replace the task, because they do not know that it was meant to stop.
         assert_eq!(ended(always.clone()), (ContainerPhase::Exited, TaskState::Failed, false));
         let standalone = Policy { standalone: true, ..always.clone() };
         assert_eq!(ended(standalone), (ContainerPhase::Exited, TaskState::Running, true));

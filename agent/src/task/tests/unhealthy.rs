@@ -1,10 +1,10 @@
-//! What becomes of a container whose health check fails.
+//! Tests of containers whose health check fails.
 
 use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// Runs, and is probed every 30 s; two failures in a row mean unhealthy.
+/// Returns a running container that is probed every 30 s and is unhealthy after two consecutive failures.
 fn checked(ends_unhealthy: bool, restart: RestartPolicy, pre_stop: u32) -> Life {
     let spec =
         Healthcheck { test: Some(HealthTest::Exec(vec!["check".into()])), retries: Some(2), ..Healthcheck::default() };
@@ -17,7 +17,7 @@ fn on(condition: RestartCondition) -> RestartPolicy {
     RestartPolicy { condition, ..RestartPolicy::default() }
 }
 
-/// One probe after the other, as many as there are codes: what the last one leads to.
+/// Runs one probe for each exit code and returns the actions that follow the last one.
 fn probe(life: &mut Life, codes: &[i32]) -> Vec<Action> {
     let mut actions = Vec::new();
     for code in codes {
@@ -38,7 +38,7 @@ fn one_of_a_service_is_ended_and_leaves_its_place_to_another_task() {
         assert_eq!(life.machine.error(), Some("its health check fails: refused"));
         assert_eq!(life.machine.task_state(), TaskState::Running, "until it has ended");
         assert_eq!(life.after(10 * SECOND), [Action::Kill], "what does not end in its grace period is killed");
-        // It may end as it should, and has failed all the same.
+        // The task fails even if the container exits with code 0.
         assert_eq!(life.exited(0), []);
         let next = Machine::resume(life.machine.policy().clone(), life.machine.save());
         for machine in [&life.machine, &next] {
@@ -46,7 +46,7 @@ fn one_of_a_service_is_ended_and_leaves_its_place_to_another_task() {
             assert_eq!(machine.health(), model::Health::Unhealthy, "the managers are to know why");
             assert_eq!(machine.error(), Some("its health check fails: refused"));
         }
-        // A user may run the same container again.
+        // A user can start the same container again.
         life.step(Event::Adopted { restarts: 0 });
         assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 2 }]);
         life.started();
@@ -75,7 +75,7 @@ fn hooks_come_before_the_stop_signal_and_are_not_waited_for_without_end() {
     assert_eq!(life.machine.deadline(), Some(life.at + 10 * SECOND));
     assert_eq!(life.after(9 * SECOND), []);
     assert_eq!(life.after(SECOND), [Action::Signal(15)]);
-    // The next daemon goes on with it.
+    // The next daemon reruns the hook.
     let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
     let started = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert!(matches!(next.step(started, now(life.at))[..], [Action::Hook { turn: Turn::PreStop, .. }]));
@@ -85,7 +85,7 @@ fn hooks_come_before_the_stop_signal_and_are_not_waited_for_without_end() {
 fn what_its_user_wants_comes_first() {
     let mut life = checked(true, on(RestartCondition::Always), 0);
     probe(&mut life, &[1]);
-    // A frozen process cannot answer, and does not fail for that.
+    // A paused container cannot respond, so this probe does not count as a failure.
     life.after(INTERVAL);
     life.step(Event::Paused(true));
     let late = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: -1, output: String::new() };

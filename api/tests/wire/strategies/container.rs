@@ -1,4 +1,4 @@
-//! Containers: specs, mounts, resources.
+//! Strategies for container specs, mounts and resources.
 
 use std::net::IpAddr;
 

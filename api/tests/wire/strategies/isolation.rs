@@ -1,11 +1,11 @@
-//! Namespaces, security options and limits.
+//! Strategies for namespace modes, security options and limits.
 
 use model::*;
 use proptest::prelude::*;
 
 use super::*;
 
-/// What a container may be called: never empty, as `container:` with nothing behind it means nothing.
+/// Generates a container name. It is never empty, because `container:` without a name is invalid.
 fn name() -> impl Strategy<Value = String> {
     text().prop_map(|text| format!("c{text}"))
 }

@@ -1,5 +1,6 @@
-//! Arbitrary values of the model. Structs are written out, so that a new field does not compile until it is drawn here.
-//! Strategies are boxed: the trees of a spec with forty fields do not fit on a test thread's stack.
+//! Proptest strategies for model values. Structs list every field, so that a new field does not compile until it is
+//! generated here. Strategies are boxed, because the value tree of a spec with 40 fields would overflow a test thread's
+//! stack.
 
 mod container;
 mod isolation;
@@ -52,7 +53,7 @@ fn subnet() -> impl Strategy<Value = IpSubnet> {
         .prop_filter_map("a prefix longer than the address", |(address, prefix)| IpSubnet::new(address, prefix % 129))
 }
 
-/// An id of 128 random bits.
+/// Generates an id from 128 random bits.
 fn id<T: std::fmt::Debug>(make: fn(u128) -> T) -> impl Strategy<Value = T> {
     any::<u128>().prop_map(make)
 }

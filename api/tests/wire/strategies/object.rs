@@ -1,4 +1,4 @@
-//! What the store holds and what agents are sent.
+//! Strategies for store objects and agent assignments.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What users declare: services, networks, secrets, configs, stacks.
+//! Strategies for the specs of services, networks, secrets, configs and stacks.
 
 use std::net::IpAddr;
 

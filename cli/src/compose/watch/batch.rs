@@ -1,24 +1,25 @@
-//! Changes that come together are one: an editor's save is several events, a change of branch thousands. Pure.
+//! Debounces file changes into batches. Saving in an editor causes several events, and switching branches causes
+//! thousands. Pure.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// So long nothing more must have changed, as in Compose.
+/// How long no further change must occur before a batch is processed, the same as in Compose.
 pub const QUIET: Duration = Duration::from_millis(500);
-/// What never rests is taken after so long.
+/// The maximum time that a batch is delayed when changes keep arriving.
 pub const LONGEST: Duration = Duration::from_secs(5);
 
-/// Changed paths that wait.
+/// Changed paths that have not been processed yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     paths: BTreeSet<PathBuf>,
-    /// When the first and the last of them came.
+    /// The times of the first and the last change in the batch.
     came: Option<(Duration, Duration)>,
 }
 
 impl Batch {
-    /// Adds what has changed at `now`, a time since some moment.
+    /// Adds paths that changed at `now`, measured from an arbitrary fixed start time.
     pub fn add(&mut self, paths: impl IntoIterator<Item = PathBuf>, now: Duration) {
         for path in paths {
             self.paths.insert(path);
@@ -26,17 +27,18 @@ impl Batch {
         }
     }
 
-    /// Puts back what could not be carried out: it goes with the next change, and waits for one.
+    /// Puts back paths that failed to be processed. They are retried with the next change and do not set a deadline
+    /// themselves.
     pub fn owe(&mut self, paths: BTreeSet<PathBuf>) {
         self.paths.extend(paths);
     }
 
-    /// When they are to be taken; `None` while nothing has changed.
+    /// Returns when the batch should be processed, or `None` if nothing has changed.
     pub fn due(&self) -> Option<Duration> {
         self.came.map(|(first, last)| (last + QUIET).min(first + LONGEST))
     }
 
-    /// Takes them all.
+    /// Removes and returns all paths.
     pub fn take(&mut self) -> BTreeSet<PathBuf> {
         self.came = None;
         std::mem::take(&mut self.paths)

@@ -1,7 +1,7 @@
-//! `orca compose watch` and `up --watch`: what changes here comes to the containers, as `develop.watch` says.
+//! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 //!
-//! [`tree`] tells what has changed, [`batch`] puts together what comes together, [`rules`] decide what is to be done, and [`sync`]
-//! and [`rebuild`] do it.
+//! [`tree`] reports changed files, [`batch`] debounces them, [`rules`] selects the actions, and [`sync`] and
+//! [`rebuild`] perform them.
 
 mod batch;
 mod rebuild;
@@ -35,29 +35,29 @@ pub use rebuild::Rebuilding;
 use rules::{Context, Plan, Rule, initial, plan};
 use tree::Tree;
 
-/// Sets of changes that wait for the containers.
+/// The number of change sets that can be queued while containers are being updated.
 const AHEAD: usize = 16;
 
 /// Arguments of `orca compose watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// Do not bring the application up first
+    /// Do not build and start services before watching
     #[arg(long)]
     no_up: bool,
-    /// Keep the images that builds replace, with --prune=false
+    /// Prune dangling images on rebuild (use --prune=false to keep them)
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::surface::go_bool, hide_default_value = true, hide_possible_values = true)]
     prune: bool,
-    /// Do not show how builds come along
+    /// Hide build output
     #[arg(long)]
     quiet: bool,
-    /// Services; none means all
+    /// Services to watch (default: all)
     services: Vec<String>,
 }
 
-/// Watches until Ctrl-C; the application goes on then.
+/// Watches for file changes until Ctrl-C, which leaves the application running.
 pub async fn watch(host: &Host, project: &ProjectArgs, args: WatchArgs) -> Result<()> {
     let loaded = project.load(&args.services)?;
-    // What changes while the application comes up is not missed.
+    // Start watching first, so that changes made during startup are not missed.
     let watching = Watching { foretells: host.dry_run, ..Watching::begin(&loaded)? };
     let mut client = Client::connect_or_start(host).await?;
     let error = |source| Error::Terminal { action: "watch for Ctrl-C", source };
@@ -78,16 +78,16 @@ pub async fn watch(host: &Host, project: &ProjectArgs, args: WatchArgs) -> Resul
     }
 }
 
-/// Files that are watched.
+/// A project's watch rules and the file watcher for their paths.
 pub struct Watching {
     rules: Arc<Vec<Rule>>,
     tree: Tree,
-    /// Changes are told, not carried out.
+    /// Whether to print the actions instead of performing them.
     foretells: bool,
 }
 
 impl Watching {
-    /// Begins to watch what the project's services ask for.
+    /// Starts watching the paths in the `develop.watch` sections of the project's services.
     pub fn begin(loaded: &Loaded) -> Result<Self> {
         let rules = Arc::new(rules(loaded)?);
         let roots = rules.iter().map(|rule| rule.trigger.path.clone()).collect();
@@ -96,12 +96,12 @@ impl Watching {
         Ok(Self { rules, tree, foretells: false })
     }
 
-    /// Carries changes out as they come; ends only with an error.
+    /// Applies changes as they occur. Returns only on error.
     pub async fn follow(self, client: &mut Client, loaded: &Loaded, rebuilding: Rebuilding) -> Result<()> {
         let Self { rules, tree, foretells } = self;
         let first = initial(&rules, tree.present());
         let (sender, mut changes) = mpsc::channel(AHEAD);
-        // It ends with the process, or when nobody listens to the next change.
+        // The thread ends with the process, or at the first change after the receiver is dropped.
         std::thread::spawn(move || tell(tree, &sender));
         let mut act = async |plan: Plan| match foretells {
             true => {
@@ -130,7 +130,7 @@ impl Watching {
     }
 }
 
-/// Tells of changes until there is nobody to tell.
+/// Sends changes to the channel until the receiver is dropped or the watcher fails.
 fn tell(mut tree: Tree, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
     loop {
         let changes = tree.changes();
@@ -144,7 +144,7 @@ fn tell(mut tree: Tree, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
     }
 }
 
-/// Does what a batch asks for: what is made again first, then files, restarts and commands.
+/// Performs the actions of a plan in order: rebuilds, file syncs, restarts, then commands.
 async fn act(client: &mut Client, loaded: &Loaded, rules: &[Rule], plan: Plan, rebuilding: Rebuilding) -> Result<()> {
     let project = loaded.name();
     if !plan.rebuild.is_empty() {
@@ -168,7 +168,7 @@ async fn act(client: &mut Client, loaded: &Loaded, rules: &[Rule], plan: Plan, r
     Ok(())
 }
 
-/// Tells what a batch asks for, in the same order.
+/// Prints the actions of a plan in the order in which they would be performed.
 fn foretell(rules: &[Rule], plan: &Plan) {
     dry_run::tell(plan.rebuild.iter().map(|service| Step::new("Service", service, "Rebuilt")));
     for (service, copies) in &plan.sync {
@@ -187,12 +187,12 @@ fn quoted<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     format!("{:?}", names.into_iter().collect::<Vec<_>>())
 }
 
-/// Nobody need listen.
+/// Prints a line to standard output, ignoring write errors.
 fn say(words: &str) {
     let _ = crate::output::format::write(&format!("{words}\n"));
 }
 
-/// The rules of the project's services.
+/// Builds the watch rules of the project's services.
 fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
     let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
     if triggers.is_empty() {
@@ -229,14 +229,15 @@ fn rule(trigger: Trigger, context: Option<Arc<Context>>) -> Result<Rule> {
         .map_err(|error| Error::Compose(format!("{place}: invalid ignore pattern: {error}")))
 }
 
-/// Whether a path is in the containers as it is.
+/// Returns whether `path` is inside one of the service's bind mounts.
 fn is_bound(service: &Service<'_>, path: &Path) -> bool {
     let binds = service.list(&["volumes"]).iter();
     let binds = binds.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
     binds.filter_map(|mount| mount.get("source")?.as_str()).any(|source| path.starts_with(source))
 }
 
-/// The directory that a service is built from, if it is one of this machine.
+/// Returns the service's build context and its ignore rules, if the context is a local directory that has an ignore
+/// file.
 fn context(service: &Service<'_>) -> Result<Option<Context>> {
     let build = |key: &str| service.node.at(&["build", key]).and_then(Node::as_str);
     let Some(directory) = build("context").map(PathBuf::from).filter(|context| context.is_absolute()) else {

@@ -1,4 +1,4 @@
-//! `action: rebuild`: the one place where watching meets building.
+//! `action: rebuild`: rebuilds images and recreates containers when watched files change.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::compose::project::Loaded;
 use crate::compose::{build, up};
 use crate::error::{Error, Result};
 
-/// Whether these services can be built anew when their files change.
+/// Checks that each of these services has a `build` section.
 pub fn check(loaded: &Loaded, services: &BTreeSet<String>) -> Result<()> {
     for service in services {
         if loaded.build(service)?.is_none() {
@@ -20,16 +20,16 @@ pub fn check(loaded: &Loaded, services: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// How images are built again.
+/// Options for rebuilds triggered by file changes.
 #[derive(Debug, Clone, Copy)]
 pub struct Rebuilding {
-    /// Without showing how it comes along.
+    /// Whether to suppress build output.
     pub quiet: bool,
-    /// The images of the project that lose their names go.
+    /// Whether to remove the project's dangling images after a rebuild.
     pub prune: bool,
 }
 
-/// Builds the images of these services, and makes their containers again.
+/// Builds the images of these services and recreates their containers.
 pub async fn rebuild(
     client: &mut Client,
     loaded: &Loaded,

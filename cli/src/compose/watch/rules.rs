@@ -1,4 +1,4 @@
-//! Which changed files mean what: `develop.watch` with its patterns. Pure.
+//! Maps changed files to actions, using the `develop.watch` rules and their patterns. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use compose_spec::watch::{Action, Trigger};
 use image::dockerfile::Ignore;
 
-/// What editors leave behind while they work, and what Git keeps: never meant, as in Compose.
+/// Editor temporary files and Git metadata, which are always ignored, as in Compose.
 const NEVER: &str = "
 **/.git
 **/*___jb_old___
@@ -25,21 +25,21 @@ const NEVER: &str = "
 **/*-go-tmp-umask
 ";
 
-/// The directory that a service is built from, and its `.dockerignore`.
+/// A service's build context directory and its `.dockerignore` rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Context {
-    /// Absolute.
+    /// The absolute path of the build context.
     pub directory: PathBuf,
-    /// Relative to it.
+    /// The ignore rules, relative to `directory`.
     pub ignored: Ignore,
 }
 
-/// One item of `develop.watch`, ready to be asked.
+/// One `develop.watch` entry with its patterns compiled.
 #[derive(Debug, Clone)]
 pub struct Rule {
-    /// As the file has it.
+    /// The entry as written in the Compose file.
     pub trigger: Trigger,
-    /// Its path was a file at the beginning: then the target is a file too.
+    /// Whether the watched path was a file when watching started. If so, the target is a file too.
     pub is_file: bool,
     never: Ignore,
     ignored: Ignore,
@@ -47,24 +47,24 @@ pub struct Rule {
     context: Option<Arc<Context>>,
 }
 
-/// What files become in containers: by path there, the path here.
+/// The files to sync, as a map from container path to local path.
 pub type Copies = BTreeMap<Vec<u8>, PathBuf>;
 
-/// What a batch of changes asks for.
+/// The actions that a batch of changes requires.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Services to build and make again.
+    /// The services to rebuild and recreate.
     pub rebuild: BTreeSet<String>,
-    /// Files for the containers of services. What is gone here goes there.
+    /// The files to sync to each service's containers. Files that were deleted locally are deleted in the containers.
     pub sync: BTreeMap<String, Copies>,
     /// Services to restart.
     pub restart: BTreeSet<String>,
-    /// Commands to run: numbers of rules.
+    /// The indexes of the rules whose commands must run.
     pub exec: BTreeSet<usize>,
 }
 
 impl Rule {
-    /// Reads the patterns.
+    /// Creates a rule by compiling the trigger's patterns.
     pub fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, String> {
         Ok(Self {
             never: Ignore::parse(NEVER)?,
@@ -76,11 +76,11 @@ impl Rule {
         })
     }
 
-    /// Whether a change of `path` is meant.
+    /// Returns whether a change to `path` triggers this rule.
     pub fn matches(&self, path: &Path) -> bool {
         let Ok(below) = path.strip_prefix(&self.trigger.path) else { return false };
         if below.as_os_str().is_empty() {
-            // The directory itself is nobody's file.
+            // A change to the watched directory itself is not a file change.
             return self.is_file;
         }
         let below = below.as_os_str().as_encoded_bytes();
@@ -90,7 +90,7 @@ impl Rule {
             && !self.in_context(path).is_some_and(|(ignored, path)| ignored.ignores(path))
     }
 
-    /// Whether nothing in the directory `path` can be meant, so that it need not be watched.
+    /// Returns whether no path in the directory `path` can match, so that the directory need not be watched.
     pub fn is_blind_to(&self, path: &Path) -> bool {
         let Ok(below) = path.strip_prefix(&self.trigger.path) else { return true };
         if below.as_os_str().is_empty() {
@@ -102,14 +102,14 @@ impl Rule {
             || self.in_context(path).is_some_and(|(ignored, path)| ignored.prunes(path))
     }
 
-    /// The path as `.dockerignore` has it, if it is in the context.
+    /// Returns the `.dockerignore` rules and `path` relative to the build context, if the path is inside the context.
     fn in_context<'p>(&self, path: &'p Path) -> Option<(&Ignore, &'p [u8])> {
         let context = self.context.as_ref()?;
         let below = path.strip_prefix(&context.directory).ok()?;
         Some((&context.ignored, below.as_os_str().as_encoded_bytes()))
     }
 
-    /// What `path`, which matches, is in the containers.
+    /// Returns the container path for a local `path` that matches this rule.
     fn target(&self, path: &Path) -> Option<Vec<u8>> {
         let target = self.trigger.target.as_deref()?;
         let below = path.strip_prefix(&self.trigger.path).ok()?;
@@ -117,7 +117,7 @@ impl Rule {
     }
 }
 
-/// What changes of these paths ask for.
+/// Returns the actions required by changes to these paths.
 pub fn plan<'p>(rules: &[Rule], changed: impl IntoIterator<Item = &'p PathBuf>) -> Plan {
     let mut plan = Plan::default();
     for path in changed {
@@ -128,7 +128,7 @@ pub fn plan<'p>(rules: &[Rule], changed: impl IntoIterator<Item = &'p PathBuf>) 
     plan
 }
 
-/// What the containers need to be as this machine is: all files of rules with `initial_sync`.
+/// Returns the plan for the initial sync, which copies every file that matches a rule with `initial_sync`.
 pub fn initial<'p>(rules: &[Rule], present: impl IntoIterator<Item = &'p PathBuf>) -> Plan {
     let mut plan = Plan::default();
     for path in present {
@@ -159,13 +159,14 @@ impl Plan {
         }
     }
 
-    /// Services that are restarted: what is made again is fresh in any case.
+    /// Returns the services to restart, except those that are recreated by a rebuild anyway.
     pub fn restarts(&self) -> Vec<String> {
         self.restart.difference(&self.rebuild).cloned().collect()
     }
 }
 
-/// What is below the topmost of these only, each once: what goes with a directory needs no removal of its own.
+/// Removes duplicates and paths that are inside another of the paths, because deleting a directory also deletes its
+/// contents.
 pub fn topmost<'p>(paths: impl IntoIterator<Item = &'p [u8]>) -> Vec<&'p [u8]> {
     let mut top: Vec<&[u8]> = Vec::new();
     let sorted: BTreeSet<PathKey<'_>> = paths.into_iter().map(PathKey).collect();
@@ -178,7 +179,7 @@ pub fn topmost<'p>(paths: impl IntoIterator<Item = &'p [u8]>) -> Vec<&'p [u8]> {
     top
 }
 
-/// A path that is sorted component by component, so that what is in a directory comes right after it.
+/// A path that sorts by component, so that a directory's contents directly follow it.
 #[derive(PartialEq, Eq)]
 struct PathKey<'p>(&'p [u8]);
 

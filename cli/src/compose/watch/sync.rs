@@ -1,4 +1,4 @@
-//! What a batch of changes does to containers: files go in or away, commands run.
+//! Applies a batch of changes to containers by copying or deleting files and running commands.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -18,14 +18,14 @@ use crate::compose::ps;
 use crate::container::copy;
 use crate::error::{Error, Result};
 
-/// A service's own containers, without those of `run`.
+/// Returns a service's containers, excluding one-off containers and `pre_start` steps.
 async fn containers(client: &mut Client, project: &str, service: &str, all: bool) -> Result<Vec<Container>> {
     let mut found = ps::containers(client, project, &[service.to_owned()], all).await?;
     found.retain(|container| container.task.is_some() && !ps::is_step(container));
     Ok(found)
 }
 
-/// Makes these files in a service's containers what they are here: what is gone here goes there too.
+/// Syncs these files to a service's containers. Files that no longer exist locally are deleted in the containers.
 pub async fn copy_files(client: &mut Client, project: &str, service: &str, copies: &Copies) -> Result<()> {
     let is_gone = |path: &Path| {
         use std::io::ErrorKind::{NotADirectory, NotFound};
@@ -34,7 +34,7 @@ pub async fn copy_files(client: &mut Client, project: &str, service: &str, copie
     let (gone, present): (Vec<_>, Vec<_>) = copies.iter().partition(|(_, path)| is_gone(path));
     let gone: Vec<Vec<u8>> = topmost(gone.into_iter().map(|(target, _)| target.as_slice()))
         .into_iter()
-        // What is there is a directory again where something else in it is copied.
+        // Keep a path if another file is copied into it, because it is then a directory again.
         .filter(|target| !present.iter().any(|(other, _)| is_in(other, target)))
         .map(<[u8]>::to_vec)
         .collect();
@@ -49,7 +49,7 @@ fn is_in(path: &[u8], dir: &[u8]) -> bool {
     Path::new(OsStr::from_bytes(path)).starts_with(OsStr::from_bytes(dir))
 }
 
-/// Runs a command in each of a service's containers that run, and shows its output.
+/// Runs a command in each running container of a service, and prints its output.
 pub async fn run_hook(client: &mut Client, project: &str, service: &str, hook: &Hook) -> Result<()> {
     for container in containers(client, project, service, false).await? {
         let code = exec(client, &container, hook).await?;
@@ -72,12 +72,12 @@ async fn exec(client: &mut Client, container: &Container, hook: &Hook) -> Result
         privileged: hook.privileged,
         ..ExecStart::default()
     };
-    // The process's input ends with this.
+    // Dropping this sender closes the process's standard input.
     let (inputs, requests) = mpsc::channel(1);
     let _ = inputs.try_send(ExecInput { input: Some(exec_input::Input::Start(start)) });
     let mut outputs = client.node.exec(ReceiverStream::new(requests)).await?.into_inner();
     while let Some(message) = outputs.message().await? {
-        // Nobody may be reading; the command runs to its end all the same.
+        // Ignore write errors, so that the command finishes even if the output is closed.
         match message.output {
             Some(Output::Stdout(bytes)) => drop(std::io::stdout().write_all(&bytes)),
             Some(Output::Stderr(bytes)) => drop(std::io::stderr().write_all(&bytes)),

@@ -1,4 +1,4 @@
-//! Laws of the deciding parts, and the trees against a real file system.
+//! Property tests for the watch rules and debouncing, and tests of the file watcher on a real filesystem.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -213,7 +213,8 @@ impl Watched {
         fs::write(self.path(name), name).unwrap();
     }
 
-    /// What has changed, once `wanted` is among it. The kernel has told of all that was done before.
+    /// Collects changed paths until they include all of `wanted`. Events are ordered, so all earlier changes have then
+    /// been reported too.
     fn changes(&mut self, wanted: &[&str]) -> Vec<String> {
         let mut found = BTreeSet::new();
         while !wanted.iter().all(|name| found.contains(&self.path(name))) {
@@ -233,11 +234,11 @@ fn saves_new_directories_and_removals_are_told() {
     });
     watched.write("src/a/f");
     assert_eq!(watched.changes(&["src/a/f"]), ["src/a/f"]);
-    // As editors save.
+    // Save by writing a new file and renaming it, as editors do.
     watched.write("src/a/f.new");
     fs::rename(watched.path("src/a/f.new"), watched.path("src/a/f")).unwrap();
     watched.changes(&["src/a/f"]);
-    // All at once, deeper than the kernel tells.
+    // Create nested directories faster than inotify watches can be added to them.
     fs::create_dir_all(watched.path("src/n/e/w")).unwrap();
     watched.write("src/n/e/w/f");
     watched.write("src/blind/f");
@@ -294,7 +295,7 @@ fn what_the_kernel_could_not_tell_is_found() {
     let (noise, din) = (fs::File::create(watched.path("src/noise")), fs::File::create(watched.path("src/din")));
     let (noise, din) = (noise.unwrap(), din.unwrap());
     for _ in 0..=queue / 2 {
-        // Alternating, since the kernel joins equal events.
+        // Alternate between two files, because the kernel coalesces identical consecutive events.
         for file in [&noise, &din] {
             rustix::fs::fchmod(file, rustix::fs::Mode::RWXU).unwrap();
         }

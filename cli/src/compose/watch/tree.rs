@@ -1,7 +1,7 @@
-//! The directories that are watched: inotify(7), made recursive.
+//! A recursive file watcher built on inotify(7).
 //!
-//! What is there is remembered, so that a directory that goes is told with all that was in it, and what was missed when the
-//! kernel's queue ran over is found by looking.
+//! The watcher keeps a list of the existing files. This lets it report the contents of a removed directory, and find
+//! missed changes by rescanning after the kernel's event queue overflows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -17,23 +17,23 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-/// Room for events that are read at once.
+/// The size of the buffer for reading inotify events, in bytes.
 const BUFFER: usize = 64 << 10;
 
-/// Which directories are looked into: `true` for those in which something may be meant.
+/// A predicate that returns `true` for the directories whose contents should be watched.
 pub type Sees = Box<dyn Fn(&Path) -> bool + Send>;
 
-/// Trees that are watched.
+/// Watches a set of files and directory trees for changes.
 pub struct Tree {
     inotify: OwnedFd,
     roots: Vec<PathBuf>,
     sees: Sees,
-    /// A directory can have several paths, by links that a root is.
+    /// The directories of each watch descriptor. A directory can have several paths if a root is a symlink.
     watches: HashMap<i32, BTreeSet<PathBuf>>,
     known: BTreeMap<PathBuf, Stamp>,
 }
 
-/// What tells that a file is another than before.
+/// The file metadata that is compared to detect a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -42,7 +42,7 @@ struct Stamp {
     modified: (i64, i64),
 }
 
-/// What the kernel told.
+/// An inotify event.
 struct Told {
     watch: i32,
     what: ReadFlags,
@@ -50,7 +50,8 @@ struct Told {
 }
 
 impl Tree {
-    /// Begins to watch these files and directories, there or not, as far as `sees` lets it look into directories.
+    /// Starts watching these files and directories, which need not exist yet. Descends only into directories that
+    /// `filter` accepts.
     pub fn new(roots: BTreeSet<PathBuf>, sees: Sees) -> Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC).map_err(|error| failed("watch files below", "/", error))?;
         let roots: Vec<PathBuf> = roots.into_iter().collect();
@@ -62,12 +63,12 @@ impl Tree {
         Ok(tree)
     }
 
-    /// All that is there.
+    /// Returns all known paths.
     pub fn present(&self) -> impl Iterator<Item = &PathBuf> {
         self.known.keys()
     }
 
-    /// Waits for changes, and tells the paths of what is new, has changed or is gone.
+    /// Blocks until events arrive, and returns the paths that were created, modified or deleted.
     pub fn changes(&mut self) -> Result<BTreeSet<PathBuf>> {
         let mut changed = BTreeSet::new();
         for told in self.read()? {
@@ -115,7 +116,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Something of this path in a watched directory.
+    /// Handles an event for a path in a watched directory.
     fn changed(&mut self, path: &Path, what: ReadFlags, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         let leads_to: Vec<PathBuf> = self.roots.iter().filter(|root| root.starts_with(path)).cloned().collect();
         if what.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
@@ -130,7 +131,7 @@ impl Tree {
         Ok(())
     }
 
-    /// A watched directory is no longer where it was.
+    /// Handles a watched directory that was deleted, moved or unmounted.
     fn lost(&mut self, dir: &Path, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         let leads_to: Vec<PathBuf> = self.roots.iter().filter(|root| root.starts_with(dir)).cloned().collect();
         self.forget(dir, changed);
@@ -141,14 +142,15 @@ impl Tree {
     }
 
     fn is_below_a_root(&self, path: &Path) -> bool {
-        // Of what is not looked into only the directory itself is told.
+        // For an excluded directory, only the directory itself is reported, not its contents.
         self.roots.iter().any(|root| path == root)
             || path
                 .parent()
                 .is_some_and(|parent| self.roots.iter().any(|root| parent.starts_with(root)) && (self.sees)(parent))
     }
 
-    /// Watches a root and what is in it, and the directory where it appears or is replaced; the nearest that is there.
+    /// Watches a root and its contents. Also watches its nearest existing ancestor, to detect when the root is created
+    /// or replaced.
     fn attach(&mut self, root: &Path, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         for above in root.ancestors().skip(1) {
             if self.watch(above, WatchFlags::empty())? {
@@ -158,11 +160,11 @@ impl Tree {
         self.scan(root, changed)
     }
 
-    /// Takes in what is at `path`, and watches the directories there.
+    /// Records the files at and under `path`, and watches the directories among them.
     fn scan(&mut self, path: &Path, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         let mut todo = vec![path.to_owned()];
         while let Some(path) = todo.pop() {
-            // A root may be a link to a directory; whatever is in it is looked at as it is.
+            // A root may be a symlink to a directory. Symlinks under a root are not followed.
             let is_root = self.roots.contains(&path);
             let found = if is_root { std::fs::metadata(&path) } else { std::fs::symlink_metadata(&path) };
             let Ok(found) = found else {
@@ -177,7 +179,7 @@ impl Tree {
             if !found.is_dir() || !(self.sees)(&path) {
                 continue;
             }
-            // Watched first: what comes while it is read is told by the kernel.
+            // Add the watch before reading the directory, so that files created in the meantime produce events.
             let flags = if is_root { WatchFlags::empty() } else { WatchFlags::DONT_FOLLOW };
             if self.watch(&path, flags)?
                 && let Ok(entries) = std::fs::read_dir(&path)
@@ -188,7 +190,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Watches one directory; `false` if there is none any more, or none that may be read.
+    /// Watches one directory. Returns `false` if it no longer exists or is not readable.
     fn watch(&mut self, dir: &Path, flags: WatchFlags) -> Result<bool> {
         let events = WatchFlags::CREATE
             | WatchFlags::DELETE
@@ -209,7 +211,7 @@ impl Tree {
         }
     }
 
-    /// Lets go of what was at `path` and in it.
+    /// Marks `path` and everything under it as changed, and drops their records and watches.
     fn forget(&mut self, path: &Path, changed: &mut BTreeSet<PathBuf>) {
         let from = (Bound::Included(path.to_owned()), Bound::Unbounded);
         let gone: Vec<PathBuf> = self
@@ -227,14 +229,14 @@ impl Tree {
         self.watches.retain(|watch, dirs| {
             dirs.retain(|dir| !dir.starts_with(path));
             if dirs.is_empty() {
-                // It has ended by itself if the directory is gone.
+                // The kernel has already removed the watch if the directory was deleted.
                 let _ = inotify::remove_watch(inotify, *watch);
             }
             !dirs.is_empty()
         });
     }
 
-    /// Finds by looking what the kernel could not tell.
+    /// Rescans all roots to find the changes that were lost in a queue overflow.
     fn look_again(&mut self, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         let gone: Vec<PathBuf> =
             self.known.keys().filter(|path| std::fs::symlink_metadata(path).is_err()).cloned().collect();
@@ -258,7 +260,7 @@ impl Stamp {
         }
     }
 
-    /// Whether a file with this stamp has changed since; of a directory only that it is another counts.
+    /// Returns whether the file has changed since this stamp. A directory counts as changed only if its inode differs.
     fn is_another(self, now: Stamp) -> bool {
         let is_dir = |stamp: Stamp| stamp.mode & libc::S_IFMT == libc::S_IFDIR;
         if is_dir(self) && is_dir(now) { self.inode != now.inode } else { self != now }

@@ -1,4 +1,4 @@
-//! This machine's end of a copy.
+//! Resolves the local side of a copy.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::paths::{self, End};
 use crate::error::{Error, Result};
 
-/// As many links as Docker follows of a target.
+/// The maximum number of symlinks to follow in a destination, the same as in Docker.
 const LINKS_MAX: usize = 10;
 
 fn failed(action: &'static str, path: &str) -> impl FnOnce(io::Error) -> Error {
@@ -23,13 +23,13 @@ fn text(path: PathBuf) -> Result<String> {
     })
 }
 
-/// A path as given, made absolute.
+/// Converts a path to an absolute path, using the current directory.
 pub fn absolute(path: &str) -> Result<String> {
     let here = std::env::current_dir().map_err(failed("find", "."))?;
     Ok(paths::absolute(&text(here)?, path))
 }
 
-/// The source of a copy; a link is followed only if `follow` says so, or if a slash comes after it.
+/// Resolves the source of a copy. A final symlink is followed only if `follow` is set or the path ends with a slash.
 pub fn source(path: &str, follow: bool) -> Result<End> {
     let path = absolute(path)?;
     let (resolved, name) = if follow {
@@ -48,7 +48,7 @@ pub fn source(path: &str, follow: bool) -> Result<End> {
     Ok(End { path: resolved, exists: true, is_dir: found.is_dir(), name })
 }
 
-/// The target of a copy; its links are followed. The directory that it is to be in must exist.
+/// Resolves the destination of a copy, following symlinks. Its parent directory must exist.
 pub fn target(path: &str) -> Result<End> {
     let mut path = absolute(path)?;
     for _ in 0..=LINKS_MAX {
@@ -84,7 +84,7 @@ fn must_be_writable(path: &str, found: &Metadata) -> Result<()> {
     Ok(())
 }
 
-/// Docker's words for it.
+/// Returns the error for a missing parent directory, in Docker's wording.
 pub fn missing_directory(parent: &str) -> Error {
     let reason = format!("directory {parent:?} does not exist");
     Error::Flag { flag: "the destination", value: parent.into(), reason }

@@ -1,4 +1,4 @@
-//! `orca cp`: files between this machine and a container.
+//! `orca cp`: copies files between the local filesystem and a container.
 
 mod local;
 mod paths;
@@ -30,27 +30,28 @@ pub use paths::container_path;
 pub struct CopyArgs {
     #[command(flatten)]
     pub options: CopyOptions,
-    /// Do not say how much was copied; so by default unless standard output is a terminal
+    /// Suppress progress output (the default if standard output is not a terminal)
     #[arg(short, long)]
     pub quiet: bool,
-    /// CONTAINER:PATH, a path here, or - for a tar on standard input
+    /// CONTAINER:PATH, a local path, or - to read a tar archive from standard input
     pub source: String,
-    /// CONTAINER:PATH, a path here, or - for a tar on standard output
+    /// CONTAINER:PATH, a local path, or - to write a tar archive to standard output
     pub target: String,
 }
 
-/// How to copy.
+/// Options shared by `orca cp` and `orca compose cp`.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct CopyOptions {
-    /// Keep owners, set-user-id bits and capabilities; else files become root's in a container, and yours here
+    /// Archive mode: preserve owners, setuid bits and capabilities (by default, files are owned by root in a container
+    /// and by you locally)
     #[arg(short, long)]
     pub archive: bool,
-    /// Follow a link that SOURCE is
+    /// Always follow a symlink in SOURCE
     #[arg(short = 'L', long)]
     pub follow_link: bool,
 }
 
-/// Copies files.
+/// Runs `orca cp`.
 pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
     let CopyArgs { options, quiet, source, target } = args;
     let ends = (container_path(&source), container_path(&target));
@@ -93,7 +94,7 @@ fn is_dir(stat: &PathStat) -> bool {
     stat.mode & libc::S_IFMT == libc::S_IFDIR
 }
 
-/// Copies from a container to `target` here; how many bytes.
+/// Copies `path` from a container to the local path `target`. Returns the number of bytes copied.
 pub async fn from(client: &mut Client, options: CopyOptions, container: &str, path: &str, target: &str) -> Result<u64> {
     let here = if target == "-" { None } else { Some(local::target(target)?) };
     let mut source = End { path: paths::absolute("/", path), exists: true, ..End::default() };
@@ -116,7 +117,7 @@ pub async fn from(client: &mut Client, options: CopyOptions, container: &str, pa
     let Some(here) = here else {
         return to_stdout(chunks).await;
     };
-    // The archive's first component is the resolved name; the plan is about the name that was asked for.
+    // The archive's first component is the name after resolving symlinks, but the plan uses the requested name.
     let asked = source.name.take();
     let named = End { path: format!("/{in_archive}"), name: asked.clone(), ..source };
     let plan = paths::plan(&named, &here).map_err(|error| refused(target, error))?;
@@ -136,7 +137,7 @@ fn warn_dropped(count: u64) {
     }
 }
 
-/// The stream's chunks for a thread that waits for them.
+/// Forwards the stream's chunks to a channel that a blocking thread can read.
 fn async_chunks(mut stream: tonic::Streaming<api::files::CopyFromReply>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, receiver) = transfer::channel();
     tokio::spawn(async move {
@@ -171,7 +172,7 @@ async fn to_stdout(mut chunks: mpsc::Receiver<io::Result<Vec<u8>>>) -> Result<u6
     Ok(bytes)
 }
 
-/// Copies `source` here into a container; how many bytes.
+/// Copies the local path `source` into a container. Returns the number of bytes copied.
 pub async fn to(client: &mut Client, options: CopyOptions, source: &str, container: &str, path: &str) -> Result<u64> {
     let there = target_there(client, container, path).await?;
     let (directory, chunks, keep_owners) = if source == "-" {
@@ -179,7 +180,7 @@ pub async fn to(client: &mut Client, options: CopyOptions, source: &str, contain
             let reason = "it must be a directory: a tar is extracted into it".into();
             return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
         }
-        // Whoever makes a tar says in it whose the files are.
+        // Keep the owners recorded in a user-supplied tar archive.
         (there.path, stdin_chunks(), true)
     } else {
         let here = local::source(source, options.follow_link)?;
@@ -200,10 +201,11 @@ pub async fn to(client: &mut Client, options: CopyOptions, source: &str, contain
     send(client, header, chunks).await
 }
 
-/// Bytes of paths that one request removes.
+/// The maximum total length of the paths that one request removes, in bytes.
 const REMOVE_AT_ONCE: usize = 64 << 10;
 
-/// Removes paths from a container, then makes files, links and directories here what they are called there.
+/// Deletes the paths in `remove` from a container, then copies each local file, symlink or directory in `files` to its
+/// container path.
 pub async fn sync(
     client: &mut Client,
     container: &str,
@@ -234,7 +236,8 @@ pub async fn sync(
     }
 }
 
-/// Looks at the target in a container. What can't be seen may still come to be, if the directory above is there.
+/// Stats the destination path in a container, following a symlink. A missing path is not an error, because the copy can
+/// create it if its parent exists.
 async fn target_there(client: &mut Client, container: &str, path: &str) -> Result<End> {
     let mut there = End { path: paths::absolute("/", path), ..End::default() };
     let mut found = stat(client, container, &there.path).await;
@@ -279,7 +282,8 @@ fn stdin_chunks() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     receiver
 }
 
-/// Sends an archive. One that breaks off here is no end there: the request is given up instead.
+/// Uploads an archive. If reading it fails locally, the request is cancelled so that the daemon does not treat the
+/// partial archive as complete.
 async fn send(
     client: &mut Client,
     header: CopyToHeader,
@@ -287,7 +291,7 @@ async fn send(
 ) -> Result<u64> {
     let (parts, requests) = mpsc::channel(4);
     let wrap = |part| CopyToRequest { part: Some(part) };
-    // As long as this lives the request has no end.
+    // This extra sender keeps the request stream open until the upload has succeeded.
     let open = parts.clone();
     let upload = async move {
         if parts.send(wrap(ToPart::Header(header))).await.is_err() {

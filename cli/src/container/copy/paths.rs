@@ -1,39 +1,39 @@
-//! What the ends of `cp` mean: Docker's rules of trailing slashes and dots, of directories and files. Pure.
+//! Docker's path rules for `cp`: how trailing slashes, trailing dots and file types determine the result. Pure.
 
-/// One end of a copy, as far as it was looked at.
+/// The source or destination of a copy, and what is known about the file there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct End {
-    /// As given, links followed where that was asked for.
+    /// The path as given, with symlinks resolved if that was requested.
     pub path: String,
-    /// Something is there.
+    /// Whether the path exists.
     pub exists: bool,
-    /// It is a directory.
+    /// Whether the path is a directory.
     pub is_dir: bool,
-    /// What the source is called if a link has changed its last component.
+    /// The original name of the source, if resolving a symlink changed its last component.
     pub name: Option<String>,
 }
 
-/// Why a copy makes no sense.
+/// An invalid combination of source and destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    /// A directory cannot become a file.
+    /// The source is a directory and the destination is an existing file.
     #[error("cannot copy directory")]
     DirectoryToFile,
-    /// A file cannot become a directory.
+    /// The source is a file and the destination names a directory that does not exist.
     #[error("no such directory")]
     NoSuchDirectory,
 }
 
-/// Where to extract, and what the archive's first component is to be called instead.
+/// The directory to extract an archive into, and how to rename its first path component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// A directory.
+    /// The directory to extract into.
     pub directory: String,
-    /// From what to what.
+    /// The old and new name of the archive's first path component.
     pub rename: Option<(String, String)>,
 }
 
-/// What a copy of `source` to `target` does.
+/// Determines how to extract the archive when copying `source` to `target`.
 pub fn plan(source: &End, target: &End) -> Result<Plan, Mismatch> {
     let (directory, base) = split(&target.path);
     let from = match &source.name {
@@ -49,7 +49,7 @@ pub fn plan(source: &End, target: &End) -> Result<Plan, Mismatch> {
     }
 }
 
-/// What the archive's first entry is called: `.` for what is in a directory.
+/// Returns the name of the archive's first entry for `path`. The name is `.` when a directory's contents are copied.
 pub fn base_name(path: &str) -> String {
     match split(path).1.as_str() {
         "/" => ".".into(),
@@ -57,18 +57,18 @@ pub fn base_name(path: &str) -> String {
     }
 }
 
-/// Whether a path says that it is a directory.
+/// Returns whether a path must be a directory because it ends with `/` or `.`.
 pub fn asserts_directory(path: &str) -> bool {
     path.ends_with('/') || is_current_directory(path)
 }
 
-/// Whether a path's last component is `.`.
+/// Returns whether a path's last component is `.`.
 pub fn is_current_directory(path: &str) -> bool {
     let trimmed = path.trim_end_matches('/');
     trimmed == "." || trimmed.ends_with("/.")
 }
 
-/// Directory and last component of a path, of which a final dot is one.
+/// Splits a path into its directory and last component. A trailing `.` counts as a component.
 pub fn split(path: &str) -> (String, String) {
     let cleaned = clean(path);
     if is_current_directory(path) {
@@ -82,7 +82,7 @@ pub fn split(path: &str) -> (String, String) {
     }
 }
 
-/// A path without `..`, double slashes and dots, as Go's `path.Clean` makes it.
+/// Normalizes `.`, `..` and repeated slashes in a path, like Go's `path.Clean`.
 pub fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut parts: Vec<&str> = Vec::new();
@@ -101,7 +101,7 @@ pub fn clean(path: &str) -> String {
     }
 }
 
-/// `path` made absolute from `here`, with the slash or dot that it ends with.
+/// Resolves `path` against the directory `cwd`, preserving a trailing slash or dot.
 pub fn absolute(here: &str, path: &str) -> String {
     let joined = if path.starts_with('/') { path.to_owned() } else { format!("{here}/{path}") };
     let mut cleaned = clean(&joined);
@@ -113,7 +113,8 @@ pub fn absolute(here: &str, path: &str) -> String {
     cleaned
 }
 
-/// What a source is called whose path was followed through links to `resolved`.
+/// Returns `resolved`, the symlink target of `path`, with the trailing slash or dot of `path` restored. Also returns
+/// the original base name if it differs.
 pub fn followed(path: &str, resolved: &str) -> (String, Option<String>) {
     let mut resolved = resolved.to_owned();
     if is_current_directory(path) && !is_current_directory(&resolved) {
@@ -127,7 +128,7 @@ pub fn followed(path: &str, resolved: &str) -> (String, Option<String>) {
     (resolved, name)
 }
 
-/// `CONTAINER:PATH`; a path that begins with a slash or a dot is of this machine.
+/// Parses `CONTAINER:PATH`. Returns `None` for a local path, including any path that starts with a slash or a dot.
 pub fn container_path(text: &str) -> Option<(&str, &str)> {
     if text.starts_with(['/', '.']) {
         return None;
@@ -145,7 +146,7 @@ mod tests {
 
     #[test]
     fn dockers_table() {
-        // docs.docker.com, "docker container cp": source, target, and what comes of it.
+        // Source, destination and expected result, from "docker container cp" on docs.docker.com.
         type Expected<'a> = Result<(&'a str, Option<(&'a str, &'a str)>), Mismatch>;
         let table: [(&str, &str, &str, &str, Expected); 12] = [
             ("/s/f", "file", "/t/n", "none", Ok(("/t", Some(("f", "n"))))),

@@ -1,4 +1,4 @@
-//! Archives between this machine's files and a daemon's stream, with a few chunks in memory.
+//! Streams tar archives between local files and the daemon, holding only a few chunks in memory.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -8,16 +8,17 @@ use tokio::sync::mpsc;
 
 use crate::error::{Error, Result};
 
-/// Bytes of one message.
+/// The maximum size of a chunk, in bytes.
 const CHUNK: usize = 256 * 1024;
-/// Chunks that wait for the other side.
+/// The number of chunks that can be queued in a channel.
 const AHEAD: usize = 4;
 
-/// What is at `path` as the chunks of an archive whose entries begin with `name`, made on a thread of its own.
+/// Archives `path` on a separate thread, with `name` as the first component of each entry. Returns the archive's
+/// chunks.
 pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (path, name) = (path.to_owned(), name.to_owned());
     packed(move |writer| {
-        // The parent is opened by its path, as the user named it; from there on nothing is followed.
+        // Symlinks in the parent path, which the user specified, are followed. Symlinks below it are not.
         let (parent, last) = super::paths::split(&path);
         let inside = if path.ends_with('/') { format!("{last}/") } else { last };
         let inside = if inside == "/" { ".".into() } else { inside };
@@ -26,7 +27,8 @@ pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>>
     })
 }
 
-/// These files, links and directories, each without what is in it, under names of their own.
+/// Archives the given files, symlinks and directories, each under its paired name. The contents of directories are not
+/// included.
 pub fn pack_files(files: Vec<(PathBuf, Vec<u8>)>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     packed(move |writer| {
         let entries = files.iter().map(|(path, name)| (path.as_os_str().as_encoded_bytes(), name.as_slice()));
@@ -40,14 +42,14 @@ fn packed(work: impl FnOnce(Sender) -> image::Result<()> + Send + 'static) -> mp
     std::thread::spawn(move || {
         let writer = Sender { sender: sender.clone(), chunk: Vec::with_capacity(CHUNK) };
         if let Err(error) = work(writer) {
-            // Nobody may be listening any more.
+            // The receiver may already have been dropped.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));
         }
     });
     receiver
 }
 
-/// Extracts the archive that comes in `chunks` into `directory`, on a thread of its own. The archive may contain only
+/// Extracts the archive received on `chunks` into `directory`, on a separate thread. The archive may contain only
 /// `requested`, which is written as `name`.
 pub async fn extract_local(
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
@@ -70,10 +72,10 @@ pub async fn extract_local(
     done.map_err(|error| Error::Files(error.to_string()))
 }
 
-/// A piece of a stream, or why there is no more.
+/// A chunk of an archive, or the error that ended the stream.
 type Chunk = io::Result<Vec<u8>>;
 
-/// A channel for the chunks that `extract_local` takes.
+/// Creates a channel for the chunks that `extract_local` reads.
 pub fn channel() -> (mpsc::Sender<Chunk>, mpsc::Receiver<Chunk>) {
     mpsc::channel(AHEAD)
 }
@@ -110,7 +112,7 @@ struct Receiver {
 
 impl Read for Receiver {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An empty chunk is no end.
+        // An empty chunk does not mean end of file.
         while self.taken == self.current.len() {
             let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
             self.current = chunk?;

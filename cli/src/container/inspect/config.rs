@@ -1,4 +1,4 @@
-//! `Config`: what a container is, from its user and its image together.
+//! The `Config` section of `container inspect`: the user's settings merged with the image config.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use super::host_config::is_long;
 use crate::output::human;
 
-/// Docker's object, in its order.
+/// Builds the `Config` object, with fields in Docker's order.
 pub fn describe(container: &Container, spec: &ContainerSpec, image: &Image) -> Json {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
     let of_image = document.get("config").cloned().unwrap_or_default();
@@ -55,7 +55,7 @@ pub fn describe(container: &Container, spec: &ContainerSpec, image: &Image) -> J
         set("StopSignal", json!(signal));
     }
     if let Some(grace) = spec.stop_grace_period {
-        // No end is -1, as it was asked for; on its way here it has become a few hundred years.
+        // An infinite timeout is shown as -1, as the user specified it. The API encodes it as `u64::MAX` nanoseconds.
         let endless = grace >= Duration::from_nanos(u64::MAX);
         set("StopTimeout", if endless { json!(-1) } else { json!(grace.as_secs()) });
     }
@@ -69,7 +69,7 @@ fn exposed(container: &Container, of_image: &Json) -> Map<String, Json> {
     all.into_iter().map(|port| (port, json!({}))).collect()
 }
 
-/// Those of the image, and anonymous ones of the user; null without any.
+/// Returns the image's volumes and the user's anonymous volumes, or null if there are none.
 fn volumes(spec: &ContainerSpec, of_image: &Json) -> Json {
     let is_anonymous = |mount: &&Mount| matches!(mount.source, MountSource::Volume { name: None, .. });
     let own = spec.mounts.iter().filter(is_anonymous).filter(|mount| !is_long(mount));
@@ -78,7 +78,8 @@ fn volumes(spec: &ContainerSpec, of_image: &Json) -> Json {
     if volumes.is_empty() { Json::Null } else { Json::Object(volumes) }
 }
 
-/// The user's variables, those to be without by their names alone, then those of the image that the user says nothing of.
+/// Returns the environment: the user's variables, then the bare names of unset variables, then the image's variables
+/// that the user did not override.
 fn environment(spec: &ContainerSpec, of_image: &Json) -> Vec<String> {
     let unset = spec.unset_env.iter().filter(|key| !spec.env.contains_key(*key)).cloned();
     let own = spec.env.iter().map(|(key, value)| format!("{key}={value}")).chain(unset);

@@ -1,4 +1,4 @@
-//! `HostConfig`: how a container is run, as its user asked.
+//! The `HostConfig` section of `container inspect`: the runtime options that the user specified.
 
 use api::node::Container;
 use api::types::network_mode::Mode;
@@ -12,7 +12,7 @@ use super::network::{asked, asked_bindings};
 use crate::output::human;
 use crate::service;
 
-/// Docker's object, in its order.
+/// Builds the `HostConfig` object, with fields in Docker's order.
 pub fn describe(container: &Container, spec: &ContainerSpec) -> Json {
     let mut object = Map::new();
     let mut set = |fields: Json| {
@@ -126,7 +126,7 @@ fn resources(spec: &ContainerSpec) -> Json {
     })
 }
 
-/// Docker gives as much swap as memory where nothing is said.
+/// Returns the default `MemorySwap`, which is twice the memory limit. By default Docker allows as much swap as memory.
 fn swap(memory: Option<u64>) -> i64 {
     memory.and_then(|bytes| i64::try_from(bytes).ok()?.checked_mul(2)).unwrap_or(0)
 }
@@ -135,7 +135,7 @@ fn optional(name: &str, value: Json, leave_out: bool) -> Json {
     if leave_out { Json::Null } else { json!({ name: value }) }
 }
 
-/// As Docker's. CDI devices have a driver and names and nothing else.
+/// Converts a device request to Docker's JSON format. CDI requests have only a driver and device IDs.
 fn device_request(request: &DeviceRequest) -> Json {
     let listed_twice = |items: &[String]| if items.is_empty() { Json::Null } else { json!([items]) };
     json!({
@@ -147,7 +147,7 @@ fn device_request(request: &DeviceRequest) -> Json {
     })
 }
 
-/// By their whole names, as Docker writes them.
+/// Normalizes capability names to Docker's form: upper case with the `CAP_` prefix.
 fn capabilities(names: &[String]) -> Vec<String> {
     let whole = |name: &String| {
         let name = name.to_ascii_uppercase();
@@ -156,7 +156,7 @@ fn capabilities(names: &[String]) -> Vec<String> {
     names.iter().map(whole).collect()
 }
 
-/// Docker has null for no list.
+/// Returns a JSON array, or null for an empty list, as Docker does.
 fn listed(items: &[String]) -> Json {
     if items.is_empty() { Json::Null } else { json!(items) }
 }
@@ -178,12 +178,13 @@ fn binds(spec: &ContainerSpec) -> Json {
     listed(&spec.mounts.iter().filter(|mount| !is_long(mount)).filter_map(bind).collect::<Vec<_>>())
 }
 
-/// Whether only `--mount` can say this, not `-v`: Docker tells of such mounts by themselves.
+/// Returns whether a mount can only be expressed with `--mount`, not with `-v`. Docker lists such mounts under `Mounts`
+/// instead of `Binds`.
 pub fn is_long(mount: &model::Mount) -> bool {
     match &mount.source {
         MountSource::Bind { create, .. } => !create,
         MountSource::Volume { subpath, spec, .. } => {
-            // Projects say with every mount what its volume is made with.
+            // Compose projects attach the volume's creation options to every mount, so those do not count.
             let is_projects = spec.labels.keys().any(|key| key.starts_with("com.docker."));
             subpath.is_some() || !(is_projects || spec.labels.is_empty() && spec.driver_opts.is_empty())
         }
@@ -192,7 +193,7 @@ pub fn is_long(mount: &model::Mount) -> bool {
     }
 }
 
-/// The options of a bind or volume as `-v` takes them, but for those that hold anyway.
+/// Returns the non-default options of a bind or volume mount in `-v` syntax.
 pub fn mode(mount: &model::Mount) -> Vec<String> {
     let mut words: Vec<String> = mount.read_only.then(|| "ro".to_owned()).into_iter().collect();
     match &mount.source {
@@ -250,7 +251,8 @@ fn network_mode(container: &Container) -> String {
     }
 }
 
-/// Docker has those of the default network here, by the names of both containers.
+/// Returns the links on the default bridge network. Docker lists them in `HostConfig`, with the names of both
+/// containers.
 fn links(container: &Container) -> Json {
     let links = asked(container, "bridge").flat_map(|spec| &spec.links);
     listed(&links.map(|(alias, name)| format!("/{name}:/{}/{alias}", container.name)).collect::<Vec<_>>())

@@ -1,4 +1,4 @@
-//! `orca container inspect`, in Docker's JSON shape.
+//! `orca container inspect`, which prints Docker's JSON format.
 
 mod config;
 mod host_config;
@@ -21,36 +21,36 @@ use crate::output::human;
 /// Arguments of `orca container inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// json, or a Go template
+    /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// How much each has written
+    /// Display total file sizes
     #[arg(short, long)]
     size: bool,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
-/// Prints an array with one object a container; what is not found is told on standard error.
+/// Prints a JSON array with one object per container. Reports unknown containers on stderr.
 pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let InspectArgs { format, size, containers } = args;
     inspect::each(format.as_deref(), &containers, async |name| find(&mut client, name, size).await).await
 }
 
-/// Docker's object for the container of a name.
+/// Looks up a container by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
     let (mut client, container) = elsewhere::find(client, name).await?;
     let request = InspectContainerRequest { container, size };
     let container = client.node.inspect_container(request).await?.into_inner();
-    // What the image says fills in what the user has not. It may be gone, if a user forced it.
+    // The image config supplies defaults for what the user did not set. The image may have been force-removed.
     let image = InspectImageRequest { image: container.image_id.clone() };
     let image = client.node.inspect_image(image).await.map(tonic::Response::into_inner).unwrap_or_default();
     describe(&container, &image)
 }
 
-/// Docker's object for one container.
+/// Builds Docker's inspect object for a container.
 fn describe(container: &Container, image: &Image) -> Result<Json> {
     let spec = match container.spec.clone() {
         Some(spec) => ContainerSpec::try_from(spec)?,
@@ -99,7 +99,8 @@ fn describe(container: &Container, image: &Image) -> Result<Json> {
     Ok(object)
 }
 
-/// Where the root file system of a container is found. It is mounted where only its own processes see it, while it runs.
+/// Returns the path of a container's root filesystem. It is mounted only in the container's mount namespace, so for a
+/// running container the path goes through `/proc`.
 fn merged(container: &Container, directory: &Path) -> PathBuf {
     let pid = container.status.as_ref().and_then(|status| status.pid);
     pid.map_or_else(|| directory.join("rootfs"), |pid| format!("/proc/{pid}/root").into())
@@ -152,17 +153,17 @@ fn mounts(container: &Container, spec: &ContainerSpec) -> Vec<Json> {
         object.insert("Propagation".into(), json!(propagation(spec, mount)));
         Json::Object(object)
     };
-    // Those of memory are in HostConfig.
+    // tmpfs mounts are listed in HostConfig instead.
     container.mounts.iter().filter(|mount| mount.kind != "tmpfs").map(mount).collect()
 }
 
-/// The options as `-v` takes them.
+/// Returns the options of a mount in `-v` syntax.
 fn mode(spec: &ContainerSpec, point: &api::node::MountPoint) -> String {
     let own = spec.mounts.iter().find(|mount| mount.target == point.target);
     own.map_or_else(String::new, |mount| host_config::mode(mount).join(","))
 }
 
-/// Only binds propagate; `rprivate` is what they do if nothing else is asked for.
+/// Returns the propagation mode of a bind mount (`rprivate` by default), or an empty string for other mount types.
 fn propagation(spec: &ContainerSpec, point: &api::node::MountPoint) -> String {
     let own = spec.mounts.iter().find(|mount| mount.target == point.target);
     match own.map(|mount| &mount.source) {

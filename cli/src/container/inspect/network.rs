@@ -1,4 +1,4 @@
-//! `NetworkSettings`: where a container can be reached.
+//! The `NetworkSettings` section of `container inspect`: addresses and published ports.
 
 use api::node::{Container, NamedAttachment};
 use api::types::network_mode::Mode;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::output::human;
 
-/// Docker's object, in its order.
+/// Builds the `NetworkSettings` object, with fields in Docker's order.
 pub fn describe(container: &Container) -> Json {
     let is_up = human::is_up(container);
     let first = container.attachments.first().filter(|_| is_up).map(addresses).unwrap_or_default();
@@ -37,7 +37,7 @@ pub fn describe(container: &Container) -> Json {
     })
 }
 
-/// Where a running container's network namespace can be entered.
+/// Returns the path of a running container's network namespace, or an empty string if it is not running.
 fn sandbox(container: &Container) -> String {
     let pid = container.status.as_ref().filter(|_| human::is_up(container)).and_then(|status| status.pid);
     pid.map(|pid| format!("/proc/{pid}/ns/net")).unwrap_or_default()
@@ -85,7 +85,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> Json {
         "DriverOpts": options(container, &attachment.network),
         "GwPriority": asked(container, &attachment.network).next().map_or(0, |spec| spec.gateway_priority),
         "NetworkID": attachment.network_id,
-        // A container has one endpoint on a network: the two name it.
+        // A container has only one endpoint per network, so its ID identifies the endpoint on that network.
         "EndpointID": if is_up { container.id.as_str() } else { "" },
         "Gateway": found.gateway,
         "IPAddress": found.v4,
@@ -97,7 +97,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> Json {
     })
 }
 
-/// How a container was put on a network.
+/// Returns the attachment options that were requested for a container on `network`.
 pub fn asked<'a>(container: &'a Container, network: &'a str) -> impl Iterator<Item = &'a AttachmentSpec> {
     let specs = match container.network.as_ref().and_then(|network| network.mode.as_ref()) {
         Some(Mode::Networks(specs)) => specs.attachments.as_slice(),
@@ -106,7 +106,7 @@ pub fn asked<'a>(container: &'a Container, network: &'a str) -> impl Iterator<It
     specs.iter().filter(move |spec| spec.network == network)
 }
 
-/// Addresses that were asked for, null without any.
+/// Returns `IPAMConfig`: the static addresses that were requested, or null if there are none.
 fn fixed(container: &Container, network: &str) -> Json {
     let Some(spec) = asked(container, network).next() else { return Json::Null };
     let addresses = [("IPv4Address", &spec.ipv4_address), ("IPv6Address", &spec.ipv6_address)];
@@ -118,7 +118,7 @@ fn fixed(container: &Container, network: &str) -> Json {
     if found.is_empty() { Json::Null } else { Json::Object(found) }
 }
 
-/// Options of the endpoint, null without any.
+/// Returns the driver options of the endpoint, or null if there are none.
 fn options(container: &Container, network: &str) -> Json {
     let Some(spec) = asked(container, network).find(|spec| !spec.sysctls.is_empty()) else { return Json::Null };
     let mut settings: Vec<String> = spec.sysctls.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -126,7 +126,7 @@ fn options(container: &Container, network: &str) -> Json {
     json!({ "com.docker.network.endpoint.sysctls": settings.join(",") })
 }
 
-/// `NAME:ALIAS`, null without any.
+/// Returns the links on a network as `NAME:ALIAS`, or null if there are none.
 fn links(container: &Container, network: &str) -> Json {
     let of = asked(container, network).flat_map(|spec| &spec.links);
     let mut all: Vec<String> = of.map(|(alias, name)| format!("{name}:{alias}")).collect();
@@ -134,7 +134,7 @@ fn links(container: &Container, network: &str) -> Json {
     if all.is_empty() { Json::Null } else { json!(all) }
 }
 
-/// `80/tcp` with where it is published; null where it is not.
+/// Maps each container port, such as `80/tcp`, to its host bindings, or to null if it is not published.
 pub fn bindings(container: &Container) -> Map<String, Json> {
     let mut bindings: Map<String, Json> =
         human::exposed(container).into_iter().map(|port| (port, Json::Null)).collect();
@@ -157,7 +157,7 @@ fn published(container: &Container, port: &PortSpec) -> Vec<Json> {
     human::host_addresses(container, port).into_iter().map(at).collect()
 }
 
-/// Where ports are to be published as it was asked for: no address where none was named.
+/// Returns the port bindings as the user requested them. `HostIp` is empty if no address was given.
 pub fn asked_bindings(container: &Container) -> Map<String, Json> {
     let (mut bindings, any) = (Map::new(), model::PortRange::EPHEMERAL);
     for port in &container.ports {

@@ -1,31 +1,32 @@
-//! What a container has written, cut into lines, and how far it was read. Pure.
+//! Splits a container's log into lines and tracks the read position. Pure.
 
 use api::node::LogRun;
 
-/// A line without an end is kept up to this size, then it is shown as one.
+/// The maximum number of bytes buffered for an unterminated line before it is emitted as a line.
 const LONGEST: usize = 1 << 20;
 
-/// A line, and when it was written.
+/// A log line with its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Whether it came from standard error.
+    /// Whether the line was written to stderr.
     pub stderr: bool,
-    /// `TIME TEXT`, with a newline.
+    /// The line as `TIME TEXT`, including the newline.
     bytes: Vec<u8>,
 }
 
 impl Line {
-    /// When it was written, in RFC 3339 with nine digits of a second: the order of such texts is that of time.
+    /// Returns the timestamp in RFC 3339 format with nine fractional digits. Such timestamps sort bytewise in
+    /// chronological order.
     pub fn time(&self) -> &[u8] {
         parts(&self.bytes).0
     }
 
-    /// What was written, with a newline.
+    /// Returns the text of the line, including the newline.
     pub fn text(&self) -> &[u8] {
         parts(&self.bytes).1
     }
 
-    /// Both, with a space in between.
+    /// Returns the timestamp and the text, separated by a space.
     pub fn stamped(&self) -> &[u8] {
         &self.bytes
     }
@@ -38,12 +39,12 @@ fn parts(bytes: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// Cuts output with times into lines; what has begun of each stream waits for its end.
+/// A splitter that turns timestamped output into lines. It buffers one partial line each for stdout and stderr.
 #[derive(Debug, Default)]
 pub struct Cutter([Vec<u8>; 2]);
 
 impl Cutter {
-    /// The lines that end in this piece of output.
+    /// Consumes a chunk of output and returns the lines that it completes.
     pub fn cut(&mut self, run: &LogRun) -> Vec<Line> {
         let begun = &mut self.0[usize::from(run.stderr)];
         let mut lines = Vec::new();
@@ -54,7 +55,7 @@ impl Cutter {
                 if begun.len() < LONGEST {
                     continue;
                 }
-                // What follows was written at the same time.
+                // The remainder of the line keeps the same timestamp.
                 rest = [parts(begun).0, b" "].concat();
                 begun.push(b'\n');
             }
@@ -63,35 +64,36 @@ impl Cutter {
         lines
     }
 
-    /// What never got its newline.
+    /// Returns the buffered partial lines, each with a newline appended.
     pub fn finish(self) -> Vec<Line> {
         let begun = self.0.into_iter().zip([false, true]).filter(|(bytes, _)| !parts(bytes).1.is_empty());
         begun.map(|(bytes, stderr)| Line { stderr, bytes: [&bytes[..], b"\n"].concat() }).collect()
     }
 }
 
-/// How far a container's output was read.
+/// The read position in a container's log.
 #[derive(Debug, Clone, Default)]
 pub struct Mark {
-    /// The time of the last line; empty: none was read.
+    /// The timestamp of the last line read, or empty if no line has been read.
     time: Vec<u8>,
-    /// So many lines of that time were read: what a container writes at once has one time.
+    /// The number of lines read with that timestamp. All lines of one write share a timestamp.
     lines: usize,
-    /// So many of them come again, where it is read from that time on.
+    /// The number of already read lines to skip after resuming from that timestamp.
     again: usize,
-    /// All that there was has been read.
+    /// Whether all existing lines have been read.
     is_whole: bool,
 }
 
 impl Mark {
-    /// The time from which on to read again, and whether without lines of that very moment.
+    /// Prepares to resume reading. Returns the timestamp to resume from and whether to exclude lines with exactly that
+    /// timestamp, or `None` if nothing has been read.
     pub fn resume(&mut self) -> Option<(&str, bool)> {
         self.again = if self.is_whole { 0 } else { self.lines };
         let time = std::str::from_utf8(&self.time).ok().filter(|time| !time.is_empty())?;
         Some((time, self.is_whole))
     }
 
-    /// Whether this line is new; from now on it is not.
+    /// Advances the cursor past `line`. Returns `false` if the line has already been read.
     pub fn pass(&mut self, line: &Line) -> bool {
         if line.time() != self.time {
             self.time.clear();
@@ -106,7 +108,7 @@ impl Mark {
         true
     }
 
-    /// Takes note of these lines, and gives the last so many of them back.
+    /// Advances the cursor past all `lines` and returns the last `count` of them.
     pub fn pass_last(&mut self, mut lines: Vec<Line>, wanted: usize) -> Vec<Line> {
         for line in &lines {
             self.pass(line);
@@ -114,7 +116,7 @@ impl Mark {
         lines.split_off(lines.len().saturating_sub(wanted))
     }
 
-    /// All that there was has been read.
+    /// Records that all existing lines have been read.
     pub fn close(&mut self) {
         self.is_whole = true;
     }
@@ -124,7 +126,7 @@ impl Mark {
 pub mod tests {
     use super::*;
 
-    /// Lines of standard output, each `TIME TEXT`.
+    /// Parses `text` into stdout lines, each in the form `TIME TEXT`.
     pub fn lines(text: &str) -> Vec<Line> {
         Cutter::default().cut(&LogRun { stderr: false, text: text.into() })
     }
@@ -140,7 +142,7 @@ pub mod tests {
         assert_eq!(cut(false, "1 one\n2 t"), [(false, "one\n".into())]);
         assert_eq!(cut(true, "3 \n"), [(true, "\n".into())]);
         assert_eq!(cut(false, "w o\n4 three"), [(false, "tw o\n".into())]);
-        // One that has no end comes in pieces, each with its time.
+        // An overlong line is emitted in chunks, each with the timestamp.
         let long = cut(true, &format!("5 {}", "x".repeat(LONGEST)));
         assert_eq!(long[0].1.len(), LONGEST + 1);
         assert_eq!(cut(true, "end\n"), [(true, "end\n".into())]);
@@ -154,10 +156,10 @@ pub mod tests {
         assert_eq!(mark.resume(), None);
         let new = |mark: &mut Mark, text| lines(text).iter().filter(|line| mark.pass(line)).count();
         assert_eq!(new(&mut mark, "1 a\n2 b\n2 c\n"), 3);
-        // It has broken off within what was written at once.
+        // The stream broke off in the middle of a write.
         assert_eq!(mark.resume(), Some(("2", false)));
         assert_eq!(new(&mut mark, "2 b\n2 c\n2 d\n3 e\n"), 2);
-        // What was there then is gone.
+        // The lines at the resume timestamp are no longer in the log.
         mark.resume();
         assert_eq!(new(&mut mark, "4 f\n4 g\n"), 2);
         mark.close();

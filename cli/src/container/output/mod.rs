@@ -1,7 +1,8 @@
-//! What several containers write, as one stream: what is past in the order of time, then as it comes. Each is read on when it runs anew,
-//! and when its node can be reached again; nothing comes twice.
+//! Merges the logs of several containers into one stream: existing lines in timestamp order, then new lines as they
+//! arrive. Reading resumes without duplicates when a container restarts or its node becomes reachable again.
 //!
-//! - [`lines`]: one container's lines, and how far they were read · [`order`]: whose turn it is; both pure
+//! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
+//! - [`merge`]: merges lines by timestamp. Pure.
 
 mod lines;
 mod order;
@@ -24,30 +25,30 @@ use order::Order;
 
 pub use lines::Line;
 
-/// How often a container that cannot be reached is asked for again.
+/// The delay between attempts to read from an unreachable container.
 const LOOK: Duration = Duration::from_secs(1);
-/// Messages of containers that wait to be taken.
+/// The capacity of the channel that carries events from the container readers.
 const AHEAD: usize = 64;
 
-/// Containers by their ids, with when their last runs began.
+/// The start time of each container's latest run, by container ID.
 pub type Runs = BTreeMap<String, Timestamp>;
 
-/// What is told of containers, which have the numbers that [`Outputs::read`] gave them.
+/// An event in the merged log stream. Containers are identified by the index that [`Outputs::read`] returned.
 #[derive(Debug)]
 pub enum Told {
-    /// Lines whose turn has come; none when a container rests.
+    /// Lines that are ready to print. May be empty when a container's run has been read to its end.
     Lines(Vec<(usize, Line)>),
-    /// Lines of a container are missing for now, and why.
+    /// A container's logs cannot currently be read, for the given reason.
     Missing(usize, Error),
 }
 
-/// What containers write.
+/// A multiplexer that merges the logs of several containers.
 #[derive(Debug)]
 pub struct Outputs {
     order: Order,
-    /// Number and last run of each container.
+    /// The index and latest start time of each container, by container ID.
     known: BTreeMap<String, (usize, Timestamp)>,
-    /// Those that have not been read to the end of their last run.
+    /// The containers whose latest run has not been read to its end.
     active: BTreeSet<usize>,
     missing: BTreeSet<usize>,
     is_begun: bool,
@@ -56,33 +57,34 @@ pub struct Outputs {
     sender: mpsc::Sender<(usize, Event)>,
 }
 
-/// What may still come.
+/// The containers and runs from which more output is expected.
 #[derive(Debug, Default)]
 struct Expected {
     runs: Runs,
-    /// Other runs follow.
+    /// Whether further runs may follow.
     goes_on: bool,
 }
 
-/// What becomes of one container's output.
+/// An event sent by the reader of one container's logs.
 #[derive(Debug)]
 enum Event {
     Lines(Vec<Line>),
-    /// All that there was has been read.
+    /// All existing lines have been read.
     Read,
-    /// It cannot be read just now.
+    /// The logs are temporarily unreadable.
     Late,
-    /// Nor later, it seems.
+    /// The logs are unreadable, and the failure appears to be persistent.
     Missing(Status),
-    /// Its log driver keeps no files: nothing can be read, and that is no failure.
+    /// The log driver stores no files, so there is nothing to read. This is not a failure.
     Unkept(Status),
-    /// The run that began then has been read to its end.
+    /// The run that started at this time has been read to its end.
     Rests(Timestamp),
-    /// Nothing more will be read.
+    /// The reader has stopped.
     Ended,
 }
 
-/// Writes a container's own lines, unescaped, to standard output or standard error; `false`: nobody reads them any more.
+/// Writes container output, unescaped, to stdout or stderr. Returns `false` if the write fails, for example because the
+/// pipe is closed.
 pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
     if stderr {
         return std::io::stderr().lock().write_all(text).is_ok();
@@ -92,7 +94,7 @@ pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
 }
 
 impl Outputs {
-    /// Of no container yet.
+    /// Creates a multiplexer with no containers.
     pub fn new() -> Self {
         let (sender, events) = mpsc::channel(AHEAD);
         let (order, known, active, missing) = Default::default();
@@ -100,7 +102,8 @@ impl Outputs {
         Self { order, known, active, missing, is_begun: false, expected, events, sender }
     }
 
-    /// Says which containers there are, and whether other runs may follow. To be said before one of them is [`read`](Self::read).
+    /// Sets the current containers and whether further runs may follow. Call this before [`read`](Self::read) for any
+    /// of them.
     pub fn expect(&mut self, runs: Runs, goes_on: bool) {
         for (container, run) in &runs {
             if let Some((number, last)) = self.known.get_mut(container).filter(|(_, last)| last != run) {
@@ -111,18 +114,19 @@ impl Outputs {
         self.expected.send_replace(Expected { runs, goes_on });
     }
 
-    /// Whether a container is read already.
+    /// Returns whether a reader has already been started for `container`.
     pub fn knows(&self, container: &str) -> bool {
         self.known.contains_key(container)
     }
 
-    /// Reads the request's container from now on; its number, from 0. `is_over`: its run has ended.
+    /// Starts reading the logs of the request's container and returns its index, counted from 0. `is_over` indicates
+    /// that the container has exited.
     pub fn read(&mut self, client: Client, request: LogsRequest, is_over: bool) -> usize {
         let number = self.known.len();
         let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
         self.known.insert(request.container.clone(), (number, run));
         self.active.insert(number);
-        // Who comes later has no past that others could belong to.
+        // Once the merge has started, other containers do not wait for the existing lines of a newly added one.
         if !self.is_begun {
             self.order.expect(number);
         }
@@ -134,29 +138,29 @@ impl Outputs {
         number
     }
 
-    /// Whether something of the runs that are known is still to be told.
+    /// Returns whether any known run still has output to deliver.
     pub fn is_active(&self) -> bool {
         !self.active.is_empty()
     }
 
-    /// The same of one container.
+    /// Returns whether the latest run of `container` still has output to deliver.
     pub fn has_more(&self, container: &str) -> bool {
         self.known.get(container).is_some_and(|(number, _)| self.active.contains(number))
     }
 
-    /// Whether no container's lines are missing.
+    /// Returns whether no container's lines are missing.
     pub fn is_whole(&self) -> bool {
         self.missing.is_empty()
     }
 
-    /// What comes next. An interruption costs nothing.
+    /// Returns the next event. This method is cancel safe.
     pub async fn next(&mut self) -> Told {
         loop {
             let lines: Vec<(usize, Line)> = std::iter::from_fn(|| self.order.next()).collect();
             if !lines.is_empty() {
                 return Told::Lines(lines);
             }
-            // They do not end: this value has a sender too.
+            // The channel never closes, because `self` also holds a sender.
             let Some((number, event)) = self.events.recv().await else { return Told::Lines(lines) };
             self.is_begun = true;
             match event {
@@ -194,16 +198,16 @@ impl Outputs {
     }
 }
 
-/// Reads one container.
+/// The task that reads one container's logs.
 struct Reading {
     number: usize,
     client: Client,
     request: LogsRequest,
     mark: Mark,
-    /// When the run began that is read.
+    /// The start time of the run being read.
     run: Timestamp,
     is_over: bool,
-    /// So often it could not be read since it last could.
+    /// The number of consecutive failed reads.
     failures: u32,
     expected: watch::Receiver<Expected>,
     events: mpsc::Sender<(usize, Event)>,
@@ -211,7 +215,7 @@ struct Reading {
 
 impl Reading {
     async fn go(mut self) {
-        // `None`: there is nothing more to read, or nobody who wants it.
+        // `None` means that there is nothing more to read or that the receiver was dropped.
         let _: Option<()> = self.read_on().await;
         let _ = self.tell(Event::Ended).await;
     }
@@ -222,7 +226,7 @@ impl Reading {
 
     async fn read_on(&mut self) -> Option<()> {
         let follow = self.request.follow;
-        // What there is comes first, by itself, so that its end is known.
+        // Read the existing lines first, without following, so that their end can be detected.
         let mut follows = false;
         loop {
             match self.read(follows).await {
@@ -249,7 +253,7 @@ impl Reading {
         Some(())
     }
 
-    /// Waits a moment, unless asking again is in vain.
+    /// Reports a failed read and waits before the retry. Returns `None` if retrying cannot succeed.
     async fn bear(&mut self, status: Status, follows: bool) -> Option<()> {
         let is_answer = self.client.node_meant().is_none() || status.metadata().contains_key(api::carried::NODE);
         let is_refused = is_answer && !absence::passes(&status);
@@ -257,10 +261,10 @@ impl Reading {
         let may_pass = !is_refused && is_expected(&self.expected.borrow());
         self.failures = self.failures.saturating_add(1);
         match self.failures {
-            // One that was read is removed at some time.
+            // A container that was being followed is eventually removed. That is not an error.
             _ if follows && status.code() == Code::NotFound => {}
             _ if is_answer && status.code() == Code::FailedPrecondition => self.tell(Event::Unkept(status)).await?,
-            // Another leader costs a connection, and no line.
+            // A leader change drops the connection but loses no lines.
             1 if may_pass => self.tell(Event::Late).await?,
             1 | 2 => self.tell(Event::Missing(status)).await?,
             _ => {}
@@ -270,7 +274,7 @@ impl Reading {
         Some(())
     }
 
-    /// Reads on from where it was left: what there is, or also what is written until the present run ends.
+    /// Reads from the cursor position: the existing lines and, with `follow`, new lines until the current run ends.
     async fn read(&mut self, follow: bool) -> Result<(), Status> {
         if let Some(tail) = self.request.tail.filter(|_| self.request.follow && !follow) {
             return self.read_tail(tail).await;
@@ -289,7 +293,8 @@ impl Reading {
             self.take(lines).await;
         }
         let rest = cutter.finish();
-        // Of what a container is just writing at once a part may be here: that is read again from its beginning, if this was seen.
+        // Only part of a write that is in progress may have arrived. Leave the cursor open in that case, so that all
+        // lines with its timestamp are read again.
         let may_be_part = !follow && !self.is_over && rest.is_empty();
         self.take(rest).await;
         if !may_be_part {
@@ -299,10 +304,11 @@ impl Reading {
         Ok(())
     }
 
-    /// Reads the last lines, after which others follow. What a container writes at once has one time: all of it is counted, as it comes
-    /// again, though only the end of it may be wanted.
+    /// Reads the last `tail` lines before following. All lines of one write share a timestamp and are returned again on
+    /// resume, so the cursor must count all of them, even if the tail includes only the last few.
     async fn read_tail(&mut self, tail: u64) -> Result<(), Status> {
-        // Who wants only what is new has to know where that begins; and the last line may have no end yet.
+        // Fetch at least one line even for `--tail 0`, to find where new output starts. Fetch one extra, because the
+        // last line may be incomplete.
         let least = tail.max(1).saturating_add(1);
         let request = LogsRequest { follow: false, tail: Some(least), ..self.request.clone() };
         let last = self.lines(request, usize::try_from(least).unwrap_or(usize::MAX), None).await?;
@@ -324,7 +330,7 @@ impl Reading {
         Ok(())
     }
 
-    /// What there is: until there are so many lines, or one that is newer than `newest`.
+    /// Reads existing lines until there are at least `max_lines`, or until a line is newer than `newest`.
     async fn lines(&mut self, request: LogsRequest, most: usize, newest: Option<&[u8]>) -> Result<Vec<Line>, Status> {
         let mut batches = self.client.node.read_logs(request).await?.into_inner();
         let (mut cutter, mut lines) = (Cutter::default(), Vec::<Line>::new());
@@ -335,14 +341,14 @@ impl Reading {
                 break;
             }
         }
-        // What has no end yet comes again.
+        // An incomplete line of a running container is read again later.
         if self.is_over {
             lines.extend(cutter.finish());
         }
         Ok(lines)
     }
 
-    /// Hands on what is new.
+    /// Sends the lines that have not been sent before.
     async fn take(&mut self, mut lines: Vec<Line>) {
         lines.retain(|line| self.mark.pass(line));
         self.hand_on(lines).await;
@@ -350,7 +356,7 @@ impl Reading {
 
     async fn hand_on(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
-            // Nobody may want it any more; whoever asks next finds out.
+            // The receiver may have been dropped. The next checked send detects that.
             let _ = self.tell(Event::Lines(lines)).await;
         }
     }

@@ -1,39 +1,41 @@
-//! Lines of several containers, put into the order of time as far as they are past. Pure.
+//! Merges the existing log lines of several containers in timestamp order. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::lines::Line;
 
-/// So many bytes wait for older lines of others. Beyond that the oldest ones go all the same.
+/// The maximum number of bytes buffered while waiting for older lines from other sources. Beyond this limit, the oldest
+/// lines are emitted anyway.
 const MOST: usize = 32 << 20;
 
-/// Lines that wait for their turn, by the number of their source.
+/// A buffer that merges lines by timestamp, with one queue per source index.
 #[derive(Debug, Default)]
 pub struct Order {
     queues: BTreeMap<usize, VecDeque<Line>>,
-    /// The time of each queue's first line.
+    /// The timestamp of the first line in each queue.
     heads: BTreeSet<(Vec<u8>, usize)>,
-    /// Sources whose past is still being read.
+    /// The sources whose existing lines are still being read.
     past: BTreeSet<usize>,
-    /// Those of them that have no line here: the next one may be older than all others.
+    /// The sources that are still catching up and have no queued line. Their next line may be older than all queued
+    /// lines.
     awaited: BTreeSet<usize>,
     size: usize,
 }
 
 impl Order {
-    /// Others wait for the past of this source.
+    /// Makes other sources wait for the existing lines of `source`.
     pub fn expect(&mut self, source: usize) {
         self.past.insert(source);
         self.awaited.insert(source);
     }
 
-    /// They do not any more.
+    /// Stops making other sources wait for `source`.
     pub fn settle(&mut self, source: usize) {
         self.past.remove(&source);
         self.awaited.remove(&source);
     }
 
-    /// Takes further lines of a source.
+    /// Queues lines from `source`.
     pub fn push(&mut self, source: usize, lines: Vec<Line>) {
         let Some(first) = lines.first() else { return };
         let queue = self.queues.entry(source).or_default();
@@ -45,7 +47,7 @@ impl Order {
         queue.extend(lines);
     }
 
-    /// The next line, if its turn has come.
+    /// Returns the oldest queued line, or `None` if there is none or another source may still deliver an older one.
     pub fn next(&mut self) -> Option<(usize, Line)> {
         if !self.awaited.is_empty() && self.size <= MOST {
             return None;
@@ -84,7 +86,7 @@ mod tests {
         assert_eq!(told(&mut order), "0a1b1c");
         order.settle(1);
         assert_eq!(told(&mut order), "0d0e");
-        // One that has come to its present waits for nobody.
+        // Once all sources have caught up, lines are emitted without waiting.
         order.settle(0);
         order.push(1, lines("9 i\n"));
         order.push(2, lines("8 h\n7 g\n"));

@@ -1,20 +1,21 @@
-//! Where a node of a cluster listens and is reached. What its user says may name a network interface, whose address may change.
+//! The listen, advertise and data path addresses of a cluster node. The user may give a network interface instead of an
+//! address, and the interface's address may change.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-/// Swarm's port.
+/// The default cluster port, as in Docker Swarm.
 pub const PORT: u16 = 2377;
 
-/// What a user says of a node's addresses. Each is an IP address or the name of a network interface; empty: nothing is said.
+/// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 pub struct Said {
-    /// Where other nodes reach this one: an address or a network interface, which may get another address
+    /// Address advertised to other nodes: an IP address, or a network interface whose address may change
     #[arg(long = "advertise-addr", value_name = "ADDRESS[:PORT]", default_value = "", hide_default_value = true)]
     pub advertise: String,
-    /// Where this node listens for others [default: 0.0.0.0:2377]
+    /// Listen address for other nodes [default: 0.0.0.0:2377]
     #[arg(
         id = "listen_addr",
         long = "listen-addr",
@@ -23,35 +24,38 @@ pub struct Said {
         hide_default_value = true
     )]
     pub listen: String,
-    /// Where other nodes' packets for containers reach this one, if not at the address that is advertised
+    /// Address or interface to use for data path traffic, if different from the advertised address
     #[arg(long = "data-path-addr", value_name = "ADDRESS", default_value = "", hide_default_value = true)]
     pub data_path: String,
 }
 
-/// What that means on this machine now.
+/// The address flags resolved against this machine's current network configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addresses {
-    /// Where it listens.
+    /// The address that the node listens on.
     pub listen: SocketAddr,
-    /// Where others reach it.
+    /// The address that other nodes connect to.
     pub advertised: SocketAddr,
-    /// Where others' packets for its containers reach it, if not there.
+    /// The address for container traffic from other nodes, if it differs from the advertised address.
     pub data_path: Option<IpAddr>,
 }
 
 impl Said {
-    /// What a request says.
+    /// Creates the flags from the fields of a request.
     pub fn new(listen: String, advertise: String, data_path: String) -> Self {
         Self { advertise, listen, data_path }
     }
 
-    /// The flags that say the same.
+    /// Converts the values back to command-line arguments.
     pub fn words(&self) -> Vec<String> {
         let said = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
         said.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
     }
 
-    /// What counts where the daemon's own flags say something too: they hold for every cluster that the node is in.
+    /// Merges the addresses of a request with the daemon's own flags, which apply to every cluster that the node joins.
+    ///
+    /// # Errors
+    /// Fails if both specify the same address with different values.
     pub fn within(self, flags: &Self) -> Result<Self, Status> {
         let one = |flag: &str, said: String, by_daemon: &String| match (said.is_empty(), by_daemon.is_empty()) {
             (_, true) => Ok(said),
@@ -68,7 +72,7 @@ impl Said {
         })
     }
 
-    /// The same with what `later` says in place of it.
+    /// Returns these flags with each value that is set in `later` overriding the current one.
     pub fn or_later(self, later: &Self) -> Self {
         let one = |before: String, later: &String| if later.is_empty() { before } else { later.clone() };
         Self {
@@ -78,8 +82,11 @@ impl Said {
         }
     }
 
-    /// Finds the addresses. Where nothing is said, others reach the node where they did `before`, as long as this machine has that address; then
-    /// where it is on its way to the `managers`, or out.
+    /// Resolves the flags to addresses.
+    ///
+    /// Without an advertise address or a specific listen address, uses the first of: the previous address `before`, if
+    /// this machine still has it; the source address of the route to `managers`; the source address of the default
+    /// route.
     pub fn find(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
         let (host, port) = read("--listen-addr", &self.listen)?;
         let listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
@@ -97,7 +104,7 @@ impl Said {
                         "--advertise-addr must be an address that others reach, not {said}"
                     ))
                 })?;
-                // A port that is not said is the one that is listened at.
+                // The advertised port defaults to the listen port.
                 SocketAddr::new(host, port.unwrap_or(listen.port()))
             }
         };
@@ -119,7 +126,7 @@ impl Said {
     }
 }
 
-/// A manager's `ADDRESS[:PORT]`; names have been looked up by the command.
+/// Parses a manager's `ADDRESS[:PORT]`. The CLI has already resolved host names.
 pub fn of_manager(text: &str) -> Result<SocketAddr, Status> {
     let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
     text.parse().or_else(|_| bare()).map_err(|_| {
@@ -127,7 +134,7 @@ pub fn of_manager(text: &str) -> Result<SocketAddr, Status> {
     })
 }
 
-/// `HOST[:PORT]`, either of which may be left out.
+/// Parses `HOST[:PORT]`, where both parts are optional and `HOST` is an IP address or a network interface.
 fn read(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status> {
     let refused = |reason: &str| Status::invalid_argument(format!("invalid value {text:?} for {flag}: {reason}"));
     if let Ok(address) = text.parse::<SocketAddr>() {
@@ -149,7 +156,8 @@ fn read(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status>
     Ok((Some(choose(&found).map_err(|reason| refused(&reason))?), port))
 }
 
-/// The address of an interface that has these: one of IPv4 goes before one of IPv6, and of several nobody knows which is meant.
+/// Selects one of an interface's addresses, preferring IPv4 over IPv6. Fails if the interface has several addresses of
+/// that family.
 fn choose(addresses: &[IpAddr]) -> Result<IpAddr, String> {
     let is_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(six) if six.is_unicast_link_local());
     for family in [IpAddr::is_ipv4, IpAddr::is_ipv6] {
@@ -165,12 +173,14 @@ fn choose(addresses: &[IpAddr]) -> Result<IpAddr, String> {
     Err("the interface has no address that others reach".into())
 }
 
-/// Whether this machine has an address. Where the kernel does not say, nothing is to change.
+/// Returns whether `ip` is assigned to this machine. Returns `true` if the kernel cannot be queried, so that the node
+/// keeps its address.
 pub fn is_own(ip: IpAddr) -> bool {
     net::netlink::local_addresses().map_or(true, |own| own.contains(&ip))
 }
 
-/// The address that this machine has on the way to the first of these; nothing is sent.
+/// Returns the source address that this machine would use for the first routable address in `addresses`. Sends no
+/// packets.
 fn source_towards(addresses: &[SocketAddr]) -> Option<IpAddr> {
     addresses.iter().find_map(|address| {
         let own = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
@@ -180,9 +190,9 @@ fn source_towards(addresses: &[SocketAddr]) -> Option<IpAddr> {
     })
 }
 
-/// The source address of what would leave this machine.
+/// Returns the source address of the default route.
 fn way_out() -> Option<IpAddr> {
-    // Addresses for documentation (RFC 5737, RFC 3849): nobody has them, so that the default route is asked.
+    // Documentation addresses (RFC 5737, RFC 3849) are never assigned, so they match the default route.
     source_towards(&["192.0.2.1:9".parse().ok()?, "[2001:db8::1]:9".parse().ok()?])
 }
 

@@ -1,4 +1,5 @@
-//! The API of CFSSL, by which an external CA signs for the cluster (`--external-ca`), as for Docker Swarm.
+//! A client for the CFSSL API, which an external CA (`--external-ca`) implements to sign the cluster's certificates, as
+//! in Docker Swarm.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -16,17 +17,17 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use url::Url;
 
-/// How long a server may take to sign; nodes wait for it.
+/// The timeout for a signing request. Nodes wait for the result.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Longest answer.
+/// The maximum response size in bytes.
 const ANSWER_MAX: u64 = 1 << 20;
 
-/// Asks such servers, as this node.
+/// A CFSSL client that authenticates as this node.
 #[derive(Debug)]
 pub struct Cfssl {
-    /// Who this node is to others.
+    /// The source of this node's current TLS identity.
     pub managers: watch::Receiver<Managers>,
-    /// What it shows while it is nobody: a node that restores a backup has no certificate yet.
+    /// The identity to present while the node has none. A node that is restoring a backup has no certificate yet.
     pub lent: Option<Arc<Identity>>,
 }
 
@@ -48,7 +49,7 @@ fn question(order: &Order) -> String {
     json!({ "certificate_request": request, "hosts": names, "subject": subject, "profile": profile }).to_string()
 }
 
-/// One request on a connection of its own, over HTTP/1.0: its answer ends with the connection.
+/// Sends one HTTP/1.0 request on a new connection, and reads the response until the connection closes.
 async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let url = Url::parse(&order.url).map_err(|error| text(&error))?;
@@ -74,14 +75,14 @@ async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
     stream.write_all(format!("{head}{body}").as_bytes()).await.map_err(|error| text(&error))?;
     let mut answer = Vec::new();
     match stream.take(ANSWER_MAX).read_to_end(&mut answer).await {
-        // Some end the connection without a word; what is cut off is no answer.
+        // Some servers close the connection without a TLS close_notify. A truncated response fails to parse later.
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error.to_string()),
         _ => {}
     }
     String::from_utf8(answer).map_err(|_| "its answer is no text".into())
 }
 
-/// What an answer holds, or why it holds nothing.
+/// Extracts the certificate from a CFSSL response, or returns the reason why there is none.
 fn certificate(answer: &str) -> Result<String, String> {
     let (head, body) = answer.split_once("\r\n\r\n").ok_or("it has hung up: does it know this cluster's CA?")?;
     let status = head.lines().next().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Lone node, worker, manager, and back. Each change is on disk before anything acts on it, so that a daemon that is killed between
-//! two steps goes on from there.
+//! Role transitions between standalone node, worker and manager. Each change is persisted before it takes effect, so a
+//! daemon that is killed between two steps resumes from there.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use super::address::Said;
 use super::file::Document;
 use super::{Cluster, Running, address, bind, join};
 
-/// How long a node that has joined may take to have its first session, and a manager to be one of the group.
+/// The time allowed for a newly joined node to open its first session, and for a new manager to join the Raft group.
 const SETTLE: Duration = Duration::from_secs(30);
-/// Longer than managers that reach each other are without a leader.
+/// An upper bound on the time that connected managers need to elect a leader.
 const ELECTION: Duration = Duration::from_secs(2);
 
 pub(super) fn internal(error: impl std::fmt::Display) -> Status {
@@ -30,7 +30,7 @@ fn availability(number: i32) -> Result<Availability, Status> {
     availability.map(Into::into).map_err(|_| Status::invalid_argument(format!("there is no availability {number}")))
 }
 
-/// Docker's range; 0 is the usual one.
+/// Validates a data path port against Docker's range. 0 selects the default port.
 fn data_path_port(number: u32) -> Result<u16, Status> {
     if number == 0 {
         return Ok(model::MESH_PORT);
@@ -41,12 +41,13 @@ fn data_path_port(number: u32) -> Result<u16, Status> {
     })
 }
 
-/// What only this node knows of while it is alone.
+/// Returns the state that exists only in this node's manager while the node is standalone.
 fn own_projects(running: &Running) -> Projects {
     running.manager.as_ref().map(|manager| manager.store().snapshot().projects()).unwrap_or_default()
 }
 
-/// What goes with the last manager, in brackets.
+/// Returns a summary, in parentheses, of the state that is lost if the last manager leaves. Empty for any other
+/// manager.
 fn state_of_last(running: &Running) -> String {
     let is_last = running.manager.as_ref().is_some_and(|manager| is_last(manager));
     let state = if is_last { own_projects(running).summary() } else { String::new() };
@@ -57,14 +58,14 @@ fn is_last(manager: &Manager) -> bool {
     manager.store().raft().members().len() == 1
 }
 
-/// Whether a manager knows of a leader within the time that it takes to elect one.
+/// Returns whether the manager learns of a leader within the election timeout.
 async fn finds_leader(manager: &Manager) -> bool {
     let mut leadership = manager.store().leadership();
     let leader = leadership.wait_for(|now| !matches!(now, Leadership::Follows { leader: None }));
     tokio::time::timeout(ELECTION, leader).await.is_ok()
 }
 
-/// What is left to do where a node has gone and no manager knows.
+/// Returns a warning that lists the manual cleanup needed when a node leaves without notifying the managers.
 fn unheard(document: &Document, reason: &str) -> String {
     let todo = match document.role {
         NodeRole::Manager => {
@@ -86,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// `swarm init`.
+    /// Handles `swarm init`: makes this standalone node the first manager of a new cluster.
     pub(super) async fn init(&self, request: InitRequest) -> Result<InitReply, Status> {
         if request.force_new_cluster {
             return self.force_new(request).await;
@@ -123,7 +124,7 @@ impl Cluster {
             availability,
             data_path_port,
         };
-        // Nothing is left to be refused but by the state itself.
+        // All validation is done. From here on, only the state machine can reject the request.
         self.files.save(&document).map_err(internal)?;
         let opened = match self.speak(&document) {
             Ok(()) => manager.open(open).await.map_err(|error| control::to_status(&error)),
@@ -139,7 +140,7 @@ impl Cluster {
         Ok(InitReply { node, worker_token: token.to_string(), address })
     }
 
-    /// Refuses to throw away what only this node knows of, unless that is wanted.
+    /// Fails if the node has local state that would be lost, unless `discard` is set.
     pub(super) fn may_discard(running: &Running, discard: bool, instead: &str) -> Result<(), Status> {
         match own_projects(running).summary() {
             own if own.is_empty() || discard => Ok(()),
@@ -150,11 +151,12 @@ impl Cluster {
         }
     }
 
-    /// Looks for the managers of this node's own cluster elsewhere: they have all moved while it could not hear of it.
+    /// Reconnects to this node's cluster at new manager addresses. Needed when all managers moved while the node was
+    /// disconnected.
     async fn look_elsewhere(&self, place: &Document, managers: &[SocketAddr]) -> Result<JoinReply, Status> {
         let mut there = place.clone();
         there.managers = managers.iter().map(ToString::to_string).collect();
-        // They are there, and say that this node is none of theirs any more.
+        // The managers are reachable, but report that this node is no longer a member.
         if let Err(error) = self.renew(&there).await
             && error.code() == Code::PermissionDenied
         {
@@ -170,7 +172,7 @@ impl Cluster {
         Ok(JoinReply { node: self.node().to_string(), role: api::types::NodeRole::from(place.role).into() })
     }
 
-    /// `swarm join`.
+    /// Handles `swarm join`: joins a cluster as a worker or manager.
     pub(super) async fn join(&self, request: JoinRequest) -> Result<JoinReply, Status> {
         let token: JoinToken = request.token.parse().map_err(|error: model::TokenError| {
             Status::invalid_argument(format!("the join token cannot be used: {error}"))
@@ -205,7 +207,7 @@ impl Cluster {
         self.status.send_replace(SessionStatus::default());
         self.speak(&document).map_err(internal)?;
         if document.role == NodeRole::Manager {
-            // The port was free before anything was changed.
+            // The port was bound only to check that it was free before making any changes.
             drop(listener);
             self.be_in_office(&mut running, &document).await?;
         } else {
@@ -217,7 +219,7 @@ impl Cluster {
         Ok(JoinReply { node: self.node().to_string(), role })
     }
 
-    /// Runs what a manager runs, as far as it does not yet.
+    /// Starts the manager and the cluster listener if they are not running. Does nothing while the manager is locked.
     pub(super) async fn be_in_office(&self, running: &mut Running, document: &Document) -> Result<(), Status> {
         if *self.locked.borrow() {
             return Ok(());
@@ -228,7 +230,7 @@ impl Cluster {
         self.answer_nodes(running, document).await
     }
 
-    /// Opens the port for other nodes, as far as it is not.
+    /// Opens the cluster port if it is not open yet.
     async fn answer_nodes(&self, running: &mut Running, document: &Document) -> Result<(), Status> {
         if running.listener.is_none() {
             let key = self.key().map_err(internal)?;
@@ -238,10 +240,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a worker answer other nodes, which fetch images from it. Nothing else of it depends on that.
+    /// Opens the cluster port on a worker so that other nodes can fetch images from it. A failure is only logged,
+    /// because nothing else depends on the port.
     pub(super) async fn be_reachable(&self, document: &Document) {
         let mut running = self.running.lock().await;
-        // The place may be another one by now.
+        // The membership may have changed in the meantime.
         if self.place().is_none_or(|place| *place != *document) {
             return;
         }
@@ -250,7 +253,7 @@ impl Cluster {
         }
     }
 
-    /// `swarm unlock`.
+    /// Handles `swarm unlock`: decrypts the node key and starts the manager.
     pub(super) async fn unlock(&self, key: &str) -> Result<(), Status> {
         let key: KeptKey = key.parse().map_err(|error: model::KeptKeyError| {
             Status::invalid_argument(format!("the unlock key cannot be used: {error}"))
@@ -260,7 +263,7 @@ impl Cluster {
         let document = document.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
         self.open_key(Some(&key)).map_err(|error| control::to_status(&error))?;
         let document = self.own_again((*document).clone()).await;
-        // As a manager from here on: connections last longer than what they were made with.
+        // Switch to the manager's identity now, because a connection keeps the identity that it was opened with.
         self.locked.send_replace(false);
         self.speak(&document).map_err(internal)?;
         match self.start_manager(Some(key), Some(&document)).await {
@@ -274,7 +277,7 @@ impl Cluster {
         self.be_in_office(&mut running, &document).await
     }
 
-    /// Waits until the node is what it has become.
+    /// Waits until the node has its first session with a manager.
     pub(super) async fn settled(&self, role: NodeRole) -> Result<(), Status> {
         let mut status = self.status.subscribe();
         let has_view = status.wait_for(|status| status.view.is_some());
@@ -291,7 +294,7 @@ impl Cluster {
         ))
     }
 
-    /// `swarm leave`; what the other managers cannot do from now on, in words.
+    /// Handles `swarm leave`. Returns a warning if the managers could not remove this node, or an empty string.
     pub(super) async fn leave(&self, request: LeaveRequest) -> Result<String, Status> {
         let mut running = self.running.lock().await;
         let document = self.place().ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))?;
@@ -314,7 +317,7 @@ impl Cluster {
                     "the containers of {projects} run on this node only, and would be removed (volumes stay). Take them down first, or give --force"
                 )));
             }
-            // Who was removed has nobody to tell.
+            // A node that was already removed does not need to notify the managers.
             Err(error) if error.code() == Code::PermissionDenied => String::new(),
             Err(error) if !request.force => {
                 return Err(Status::unavailable(format!(
@@ -333,28 +336,29 @@ impl Cluster {
     }
 
     async fn become_alone(&self, running: &mut Running) -> Result<(), Status> {
-        // The place goes last: a daemon that was killed before would take the cluster's state for a lone node's.
+        // Delete the membership last. Otherwise, a daemon killed in between would mistake the cluster's state for
+        // standalone state.
         self.forget_state(running).await.map_err(internal)?;
         self.forget().map_err(internal)?;
         self.status.send_replace(SessionStatus::default());
-        // Before the manager starts, so that it and the agent both use the local id.
+        // Clear this before the manager starts, so that the manager and the agent both use the local ID.
         self.forget_place();
         self.run_manager(running, None).await.map_err(internal)
     }
 
-    /// Goes on elsewhere.
+    /// Saves and activates a membership with the same role, for example after an address change.
     pub(super) async fn relocate(&self, document: &Document) -> Result<(), Status> {
         let mut running = self.running.lock().await;
         let Some(before) = self.place() else { return Ok(()) };
         self.files.save(document).map_err(internal)?;
         if before.listen != document.listen {
-            // It is opened anew when the node looks at what is due.
+            // The reconcile loop reopens the listener on the new address.
             running.listener = None;
         }
         self.speak(document).map_err(internal)
     }
 
-    /// Uses another certificate, and becomes what it says.
+    /// Switches to a new certificate, and promotes or demotes the node to match the role in it.
     pub(super) async fn replace(&self, document: Document) -> Result<(), Status> {
         let mut running = self.running.lock().await;
         let Some(before) = self.place() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The way to the manager of this node, while there is one.
+//! Routes gRPC requests to this node's manager, if it has one, or to the node's other services.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -15,14 +15,15 @@ use tower_service::Service;
 
 use super::who::Names;
 
-/// What a worker answers to commands for the cluster.
+/// The error that a worker returns for cluster management requests.
 const WORKER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a \
                       manager (`orca info` lists them), choose one with --context or --host, or promote this node there";
 
-/// What another manager is answered that still takes this one for the leader: it finds the next one.
+/// The error for a request forwarded by a manager that still considers this node the leader. That manager then looks
+/// for the new leader.
 const NO_LONGER: &str = "it is no manager just now: its daemon ends or begins, or it was demoted";
 
-/// Whether a request is for a manager.
+/// Returns whether a gRPC path belongs to a manager service.
 fn is_a_managers(path: &str) -> bool {
     const SERVICES: [&str; 4] = [
         "/orca.control.v1.Control/",
@@ -33,7 +34,7 @@ fn is_a_managers(path: &str) -> bool {
     SERVICES.iter().any(|service| path.starts_with(service))
 }
 
-/// Leads requests for a manager to the one of this node, and the others to the services beside.
+/// A service that routes manager requests to the local manager, and all other requests to the node's services.
 #[derive(Clone)]
 pub struct Door {
     manager: watch::Receiver<Option<Gate>>,
@@ -43,12 +44,12 @@ pub struct Door {
 }
 
 impl Door {
-    /// To the manager only: for agents, nodes and other managers.
+    /// Creates a router that serves only the manager's API, for agents and other managers.
     pub fn of_managers(manager: watch::Receiver<Option<Gate>>, locked: watch::Receiver<bool>) -> Self {
         Self { manager, locked, beside: None, names: Names::default() }
     }
 
-    /// To both: for commands.
+    /// Creates a router that serves the manager's API and `services`, for CLI clients.
     pub fn beside(manager: watch::Receiver<Option<Gate>>, locked: watch::Receiver<bool>, services: Routes) -> Self {
         Self { manager, locked, beside: Some(services), names: Names::default() }
     }
@@ -69,10 +70,11 @@ impl Service<Request<Body>> for Door {
                 let by = self.names.asks(request.extensions());
                 request.extensions_mut().insert(By(by));
             }
-            // Who gives this node commands, here or over TLS, is root here; the certificate is not of the cluster.
+            // A client on the local socket or the TLS port has root access to this node. Its certificate was not issued
+            // by the cluster CA.
             request.extensions_mut().remove::<api::listener::Caller>();
         }
-        // What another node is to answer goes through a manager too.
+        // Requests addressed to another node are also proxied through the manager.
         let of_manager = is_a_managers(request.uri().path()) || request.headers().contains_key(api::carried::NODE);
         let (gate, beside) = (self.manager.borrow().clone(), self.beside.clone());
         let is_locked = *self.locked.borrow();

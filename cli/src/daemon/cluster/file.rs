@@ -1,4 +1,5 @@
-//! What a node of a cluster keeps of it: one file, replaced as a whole, and its key. Both can be read by root only.
+//! A node's persisted cluster membership: one file that is replaced atomically, and the node's private key. Both are
+//! readable only by root.
 
 use std::fs;
 use std::io::{self, Write};
@@ -17,68 +18,68 @@ use crate::error::{Error, Result};
 const DIR: &str = "swarm";
 const FILE: &str = "node.json";
 const KEY: &str = "key.pem";
-/// The same while managers are locked: sealed with the key of the manager's state.
+/// The node key while autolock is enabled, encrypted with the key of the manager's state.
 const SEALED_KEY: &str = "key.sealed";
-/// What the agent of a locked manager has.
+/// The key that the agent uses while its manager is locked.
 const AGENT_KEY: &str = "agent.pem";
-/// Version of the file.
+/// The version of the membership file format.
 pub const FORMAT: u32 = 1;
 
-/// A certificate that is not the node's own one.
+/// A certificate for the agent key, separate from the node's main certificate.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// It and the CA's, PEM.
+    /// The certificate followed by the CA certificate, in PEM format.
     pub chain: String,
-    /// When it was issued.
     pub issued_at: Timestamp,
-    /// When it ends.
     pub expires_at: Timestamp,
 }
 
-/// A node's place in a cluster.
+/// A node's cluster membership: identity, role and addresses.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
     format: u32,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The id that the managers assigned when the node joined. A node that created or restored the cluster uses its local id.
+    /// The ID that the managers assigned when the node joined. A node that created or restored the cluster uses its
+    /// local ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
-    /// What the certificate lets the node do.
+    /// The role that the node's certificate grants.
     pub role: NodeRole,
-    /// The CA's certificate, PEM; of both CAs while one takes over from the other.
+    /// The CA certificate in PEM format. Contains both CA certificates during a root rotation.
     pub ca: String,
-    /// SHA-256 of the certificate of the CA that issued the node's own; empty: the only one.
+    /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty means the only certificate in
+    /// `ca`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authority: Vec<u8>,
-    /// The node's own and the CA's, PEM.
+    /// The node's certificate followed by the CA certificate, in PEM format.
     pub certificate: String,
-    /// When it was issued.
+    /// The time when the node's certificate was issued.
     pub issued_at: Timestamp,
-    /// When it ends.
+    /// The time when the node's certificate expires.
     pub expires_at: Timestamp,
-    /// Where it listens as a manager.
+    /// The address that the node listens on for other nodes.
     pub listen: SocketAddr,
-    /// Where others reach it.
+    /// The address advertised to other nodes.
     pub address: SocketAddr,
-    /// Where managers listen.
+    /// The addresses of the managers.
     pub managers: Vec<String>,
-    /// Where others' packets for its containers reach it, if not there.
+    /// The address for container traffic from other nodes, if it differs from the advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path: Option<IpAddr>,
-    /// What its user has said of these addresses; documents of the first releases have only what came of it.
+    /// The address flags as the user specified them. Files written by the first releases contain only the resolved
+    /// addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     said: Option<Said>,
-    /// The address that the managers have of it; not in documents of the first releases.
+    /// The address that the managers have on record for this node. Absent in files written by the first releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub told: Option<IpAddr>,
-    /// A worker's, for the agent while the manager is locked.
+    /// A worker certificate that the agent uses while the manager is locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_agent: Option<Certificate>,
 }
 
 impl Document {
-    /// One of the format that this release writes.
+    /// Creates a worker membership in the current file format, without a certificate.
     pub fn new(cluster: ClusterId, said: Said, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
         let (ca, certificate, managers) = (String::new(), String::new(), Vec::new());
@@ -103,7 +104,7 @@ impl Document {
         }
     }
 
-    /// What its user has said of its addresses.
+    /// Returns the address flags that the user specified, or the resolved addresses if the file has no flags.
     pub fn said(&self) -> Said {
         self.said.clone().unwrap_or_else(|| Said {
             listen: self.listen.to_string(),
@@ -112,22 +113,24 @@ impl Document {
         })
     }
 
-    /// The same node elsewhere.
+    /// Returns a copy of this membership with new addresses.
     pub fn at(&self, said: Said, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
         let (before, now) = (self.address.to_string(), address.to_string());
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
-        // The first manager was never told by others where it is.
+        // The first manager never joined, so it has no recorded address yet. Record the old address so that the change
+        // is reported.
         let told = if address.ip() == self.address.ip() { self.told } else { self.told.or(Some(self.address.ip())) };
         Self { listen, address, data_path, managers: managers.collect(), said: Some(said), told, ..self.clone() }
     }
 
-    /// What the node shows to others.
+    /// Returns the TLS identity that the node presents to other nodes.
     pub fn identity(&self, key: &NodeKey) -> Identity {
         Identity { ca: self.ca.clone(), cert: self.certificate.clone(), key: key.pem.clone() }
     }
 
-    /// What it shows while its manager is locked, with that key; its own if it has no other.
+    /// Returns a copy that uses the agent's certificate, for use while the manager is locked. Keeps the node's
+    /// certificate if there is no agent certificate.
     pub fn locked(&self) -> Self {
         match self.for_agent.clone() {
             None => self.clone(),
@@ -137,7 +140,7 @@ impl Document {
         }
     }
 
-    /// Which CA issued the node's certificate.
+    /// Returns the digest of the CA certificate that issued the node's certificate.
     pub fn authority(&self) -> Result<Vec<u8>> {
         match self.authority.is_empty() {
             true => Ok(api::identity::digest_of_pem(&self.ca)?.to_vec()),
@@ -145,13 +148,13 @@ impl Document {
         }
     }
 
-    /// Those of the managers' addresses that are addresses.
+    /// Returns the manager addresses, skipping those that do not parse as socket addresses.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.managers.iter().filter_map(|address| address.parse().ok()).collect()
     }
 }
 
-/// The directory.
+/// The directory that holds the membership file and the keys.
 #[derive(Debug, Clone)]
 pub struct Files {
     dir: PathBuf,
@@ -177,12 +180,12 @@ fn remove(path: &Path) -> Result<()> {
 }
 
 impl Files {
-    /// In a data directory.
+    /// Returns the state files under `data_dir`.
     pub fn new(data_dir: &Path) -> Self {
         Self { dir: data_dir.join(DIR) }
     }
 
-    /// The node's place, if it has one.
+    /// Loads the membership, or returns `None` for a standalone node.
     pub fn document(&self) -> Result<Option<Document>> {
         let path = self.dir.join(FILE);
         let Some(text) = read(&path)? else { return Ok(None) };
@@ -196,10 +199,11 @@ impl Files {
         Ok(Some(document))
     }
 
-    /// The node's key; made at the first time, and kept as long as the node is in one cluster or on its way there.
+    /// Loads the node's private key, generating it on first use. The key is retained while the node is joining or is a
+    /// member of a cluster.
     ///
     /// # Errors
-    /// Also while it is sealed.
+    /// Fails on an I/O error, and while the key is encrypted.
     pub fn key(&self) -> Result<NodeKey> {
         if self.sealed_key()?.is_some() {
             return Err(Error::Start { action: "use its key", reason: manager::Error::Locked.to_string() });
@@ -207,7 +211,7 @@ impl Files {
         self.key_in(KEY)
     }
 
-    /// The agent's while the manager is locked; made at the first time.
+    /// Loads the key that the agent uses while the manager is locked, generating it on first use.
     pub fn agent_key(&self) -> Result<NodeKey> {
         self.key_in(AGENT_KEY)
     }
@@ -221,7 +225,7 @@ impl Files {
         Ok(key)
     }
 
-    /// The node's key as [`seal_key`](Self::seal_key) has left it, if it has.
+    /// Returns the encrypted node key written by [`seal_key`](Self::seal_key), if there is one.
     pub fn sealed_key(&self) -> Result<Option<Vec<u8>>> {
         let path = self.dir.join(SEALED_KEY);
         match fs::read(&path) {
@@ -231,27 +235,27 @@ impl Files {
         }
     }
 
-    /// Keeps the node's key sealed from now on.
+    /// Stores the encrypted node key and deletes the plaintext key.
     pub fn seal_key(&self, sealed: &[u8]) -> Result<()> {
         self.write(SEALED_KEY, sealed)?;
         remove(&self.dir.join(KEY))
     }
 
-    /// Keeps it as it is again.
+    /// Stores the node key in plaintext, and deletes the encrypted key and the agent key.
     pub fn unseal_key(&self, key: &NodeKey) -> Result<()> {
         self.write(KEY, key.pem.as_bytes())?;
         remove(&self.dir.join(SEALED_KEY))?;
         remove(&self.dir.join(AGENT_KEY))
     }
 
-    /// Keeps the node's place.
+    /// Saves the membership atomically.
     pub fn save(&self, document: &Document) -> Result<()> {
         let text = serde_json::to_string_pretty(document)
             .map_err(|error| Error::Start { action: "keep its place in the cluster", reason: error.to_string() })?;
         self.write(FILE, text.as_bytes())
     }
 
-    /// Forgets the cluster, the place first.
+    /// Deletes the membership file, then the keys.
     pub fn forget(&self) -> Result<()> {
         [FILE, KEY, SEALED_KEY, AGENT_KEY].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
     }
@@ -261,7 +265,7 @@ impl Files {
         let staged = self.dir.join(format!(".{name}.new"));
         let write = || -> io::Result<()> {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-            // One that an earlier crash has left.
+            // Remove a temporary file left by an earlier crash.
             match fs::remove_file(&staged) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}

@@ -1,4 +1,5 @@
-//! What the managers say of this node: where they are, what it is to be; and its certificate, which is renewed before it ends.
+//! The reconcile loop: applies the role and manager addresses that the managers report for this node, and renews its
+//! certificate before it expires.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,12 +12,12 @@ use tonic::Status;
 use super::Cluster;
 use super::file::Document;
 
-/// How often it is looked whether something is due.
+/// The interval between periodic reconciliations.
 const LOOK: Duration = Duration::from_secs(30);
-/// How often what failed is tried again.
+/// The delay before a failed step is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Runs as long as the daemon.
+/// Runs the reconcile loop for the lifetime of the daemon.
 pub async fn run(cluster: Arc<Cluster>) {
     let mut places = cluster.place.subscribe();
     let mut status = cluster.status.subscribe();
@@ -30,7 +31,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             None => true,
         };
         let next = cluster.place().map(|document| half_life(&document).since(crate::clock::now()));
-        // What has passed already is not this node's to renew now: its key is sealed.
+        // A renewal time in the past means that the node key is encrypted, so that certificate cannot be renewed now.
         let next = next.filter(|next| !next.is_zero()).map_or(LOOK, |next| next.min(LOOK));
         let pause = if done { next } else { RETRY };
         tokio::select! {
@@ -42,7 +43,7 @@ pub async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// Resolves when the cluster wants its managers locked in another way.
+/// Completes when the cluster's autolock setting or unlock key changes.
 async fn locked_anew(lock: &mut Option<watch::Receiver<Option<KeptKey>>>) {
     if let Some(lock) = lock
         && lock.changed().await.is_ok()
@@ -52,22 +53,24 @@ async fn locked_anew(lock: &mut Option<watch::Receiver<Option<KeptKey>>>) {
     std::future::pending().await
 }
 
-/// When half of a certificate's life has passed.
+/// Returns the midpoint of the certificate's validity period.
 fn half_life(document: &Document) -> Timestamp {
     document.issued_at.plus(document.expires_at.since(document.issued_at) / 2)
 }
 
-/// Whether the next certificate is due. When the clock was set back nobody knows how old the present one is.
+/// Returns whether the certificate is due for renewal. It is also due if the clock was set back, because its age is
+/// then unknown.
 fn is_due(document: &Document, now: Timestamp) -> bool {
     now >= half_life(document) || now < document.issued_at
 }
 
-/// When a certificate is asked for: at once when it is due, and later each time as long as it stays so, as with managers that do not answer.
+/// The backoff for certificate requests. The first request is immediate. The delay grows while renewal stays due, for
+/// example when the managers do not respond.
 #[derive(Default)]
 struct Turns {
     next: Option<Instant>,
     pause: Duration,
-    /// Where managers were, and what they had said; anything new is tried at once.
+    /// The manager addresses and cluster view at the last attempt. Any change resets the backoff.
     known: (Vec<String>, Option<View>),
 }
 
@@ -85,7 +88,7 @@ impl Turns {
     }
 }
 
-/// Does what is due; whether nothing is left.
+/// Runs one reconciliation pass. Returns `true` if nothing is left to do.
 async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool {
     if let Some(moved) = cluster.moved(document) {
         tracing::info!(from = %document.address, to = %moved.address, "this node is reached elsewhere from now on");
@@ -97,7 +100,7 @@ async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool
     let view = cluster.status.borrow().view.clone();
     let role = view.as_ref().map_or(document.role, |view| view.role);
     let is_sealed = cluster.is_sealed().unwrap_or(false);
-    // Nobody listens to who has none: it comes before everything else.
+    // Managers reject a node without a valid certificate, so obtaining one comes first.
     let has_certificate = is_sealed || cluster.is_certified();
     let is_manager = document.role == NodeRole::Manager && role == NodeRole::Manager;
     if has_certificate && is_manager && !hold_office(cluster, document).await {
@@ -120,7 +123,7 @@ async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool
         return false;
     }
     *turns = Turns::default();
-    // The clock may have been wrong.
+    // Clear a stale certificate error, which a wrong clock may have caused.
     cluster.status.send_if_modified(|status| status.uncertified.take().is_some());
     if is_manager && !keep_key(cluster, document).await {
         return false;
@@ -132,7 +135,7 @@ async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool
     true
 }
 
-/// Runs the manager that this node is to be; whether it is one of the group.
+/// Ensures that this node's manager is running. Returns whether it is a member of the Raft group.
 async fn hold_office(cluster: &Cluster, document: &Document) -> bool {
     let mut running = cluster.running.lock().await;
     if let Err(error) = cluster.be_in_office(&mut running, document).await {
@@ -145,7 +148,7 @@ async fn hold_office(cluster: &Cluster, document: &Document) -> bool {
     })
 }
 
-/// Keeps this node's key as the cluster wants; whether nothing is left of that.
+/// Encrypts or decrypts the node key to match the cluster's autolock setting. Returns `true` if nothing is left to do.
 async fn keep_key(cluster: &Cluster, document: &Document) -> bool {
     let running = cluster.running.lock().await;
     cluster.keep_key(&running, document).await.unwrap_or_else(|error| {
@@ -154,7 +157,8 @@ async fn keep_key(cluster: &Cluster, document: &Document) -> bool {
     })
 }
 
-/// Gets the next certificate: this node's own, or while its key is sealed its agent's, which stays a node of the cluster.
+/// Renews the node's certificate. While the node key is locked, renews the agent's certificate instead, so that the
+/// agent stays in the cluster.
 async fn renew(cluster: &Cluster, document: &Document, is_sealed: bool) {
     tracing::info!("this node gets its next certificate");
     let renewed = match is_sealed {
@@ -189,7 +193,8 @@ async fn next(cluster: &Cluster, document: &Document) -> Result<Document, Status
 }
 
 impl Cluster {
-    /// The place of a node that has other addresses than it had: its machine has others, or the daemon was started with others.
+    /// Returns an updated membership if the node's addresses have changed, either on the machine or through the
+    /// daemon's flags.
     fn moved(&self, document: &Document) -> Option<Document> {
         let said = document.said().or_later(&self.flags);
         match said.find(&document.addresses(), Some(document.address.ip())) {
@@ -201,7 +206,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps where managers are.
+    /// Saves and activates a new list of manager addresses.
     pub(super) async fn know_managers(&self, managers: Vec<String>) {
         let running = self.running.lock().await;
         let Some(place) = self.place() else { return };

@@ -1,4 +1,5 @@
-//! Certificates of this node: the first one by a join token, and the next ones by the one before.
+//! This node's certificates. The first is issued in exchange for a join token, and each renewal is authenticated by the
+//! previous certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,15 +18,15 @@ use super::change::internal;
 use super::file::{Certificate, Document};
 use super::{Cluster, Running};
 
-/// How long a manager may take to answer a connection.
+/// The timeout for connecting to a manager.
 const CONNECT: Duration = Duration::from_secs(5);
-/// How long one call may take: as long as an election, and some.
+/// The timeout for one call to a manager. Long enough to outlast a leader election.
 const CALL: Duration = Duration::from_secs(15);
 
-/// How long a manager may be behind the one that has let a node in.
+/// The time that a manager may lag behind the manager that admitted this node.
 const BEHIND: Duration = Duration::from_secs(5);
 
-/// Calls a manager at the first of these addresses that answers.
+/// Tries each manager address in order, and returns the result from the first manager that is available.
 async fn with_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>(
     addresses: &[SocketAddr],
     tls: &Arc<ClientConfig>,
@@ -50,7 +51,8 @@ async fn with_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
     Err(last)
 }
 
-/// From when until when a certificate that has come now is valid by this machine's clock, whatever the manager's shows.
+/// Returns the validity period of a newly received certificate by this machine's clock, regardless of the manager's
+/// clock.
 fn dates(reply: &IssueReply) -> (Timestamp, Timestamp) {
     let (now, life) = (crate::clock::now(), Timestamp(reply.expires_at).since(Timestamp(reply.issued_at)));
     (now, now.plus(life))
@@ -69,7 +71,7 @@ fn filled(mut document: Document, reply: IssueReply) -> Result<Document, Status>
     Ok(document)
 }
 
-/// Becomes a node of the cluster that the token is of: the place, to be kept.
+/// Joins the cluster that issued `token`. Returns the new membership, which the caller must save.
 pub async fn by_token(
     token: &JoinToken,
     managers: &[SocketAddr],
@@ -99,7 +101,7 @@ pub async fn by_token(
     filled(document, reply)
 }
 
-/// Has the cluster take what this node has run by itself. If it does not, the node is none of it.
+/// Imports this node's standalone state into the cluster. If the import fails, the node leaves the cluster again.
 pub async fn bring(document: &Document, key: &NodeKey, projects: Projects) -> Result<(), Status> {
     let tls = document.identity(key).client().map_err(|error| Status::internal(error.to_string()))?;
     let (tls, managers) = (Arc::new(tls), document.addresses());
@@ -112,7 +114,7 @@ pub async fn bring(document: &Document, key: &NodeKey, projects: Projects) -> Re
     let refused = loop {
         match with_manager(&managers, &tls, &call).await {
             Ok(_) => return Ok(()),
-            // A manager that is behind does not know yet that this node was let in.
+            // A lagging manager may not know yet that this node was admitted.
             Err(status) if status.code() == Code::PermissionDenied && begin.elapsed() < BEHIND => {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -133,24 +135,24 @@ impl Cluster {
         tls.ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))
     }
 
-    /// Whether managers listen to who shows what this node does.
+    /// Returns whether the node's current certificate is valid, so that managers accept it.
     pub(super) fn is_certified(&self) -> bool {
         self.managers.borrow().identity.as_ref().is_some_and(|shown| shown.is_accepted())
     }
 
-    /// The next certificate, with what the managers want the node to be by now.
+    /// Requests a new certificate, which carries the role that the managers currently assign to the node.
     pub(super) async fn renew(&self, document: &Document) -> Result<Document, Status> {
         let is_certified = self.is_certified();
         let reply = self.issue(document, self.key().map_err(internal)?, false).await?;
         let mut renewed = filled(document.clone(), reply)?;
         if !is_certified {
-            // Who shows no certificate is believed nothing, as where it is.
+            // Managers ignore the address reported by a node that presents no certificate.
             renewed.told = document.told;
         }
         Ok(renewed)
     }
 
-    /// The next one of the agent's own key.
+    /// Requests a new certificate for the agent key.
     pub(super) async fn renew_for_agent(&self, document: &Document) -> Result<Document, Status> {
         let reply = self.issue(document, self.files.agent_key().map_err(internal)?, true).await?;
         let (issued_at, expires_at) = dates(&reply);
@@ -160,7 +162,8 @@ impl Cluster {
         Ok(document)
     }
 
-    /// Its own certificate once its key is open again: while that was sealed, the one of before may have ended, or its CA.
+    /// Renews the node's certificate after an unlock, if necessary. The certificate or its CA may have expired while
+    /// the key was locked.
     pub(super) async fn own_again(&self, document: Document) -> Document {
         let is_good = |key| document.identity(&key).is_accepted();
         if self.key().is_ok_and(is_good) {
@@ -183,13 +186,15 @@ impl Cluster {
         };
         let tls = match self.is_certified() {
             true => self.client()?,
-            // As nobody: the managers know the key. Of two CAs that the node trusts, theirs may be either by now.
+            // Connect anonymously: the managers recognize the public key. If the node trusts two CAs, either may have
+            // signed the managers' certificates by now.
             false => Arc::new(api::tls::nobody(&document.ca).map_err(internal)?),
         };
         with_manager(&document.addresses(), &tls, call).await
     }
 
-    /// Says to the managers that this node leaves. Unless it is forced to, it stays for projects that run nowhere else: these, by name.
+    /// Notifies the managers that this node is leaving. Without `force`, the node stays if it has projects that run on
+    /// no other node, and their names are returned.
     pub(super) async fn depart(&self, document: &Document, force: bool) -> Result<String, Status> {
         let call = |mut client: MembershipClient<Channel>| async move {
             client.depart(DepartRequest { keeps_projects: !force }).await
@@ -197,7 +202,8 @@ impl Cluster {
         with_manager(&document.addresses(), &self.client()?, call).await.map(|reply| reply.projects)
     }
 
-    /// Whether this node's manager is one of the group, and the others know where it is; asks for that if not.
+    /// Returns whether this node's manager is a Raft member whose address is up to date. If not, sends a request to
+    /// join the Raft group.
     pub(super) async fn enlist(&self, running: &Running, document: &Document) -> Result<bool, Status> {
         let Some(manager) = &running.manager else { return Ok(true) };
         let raft = manager.store().raft();
@@ -215,7 +221,7 @@ impl Cluster {
         let own = document.address;
         let mut managers: Vec<SocketAddr> =
             document.addresses().into_iter().filter(|address| *address != own).collect();
-        // One that is no member yet knows nobody to pass it on to.
+        // A manager that is not yet a member has no leader to forward the request to.
         managers.extend(is_member.then_some(own));
         with_manager(&managers, &self.client()?, call).await.map(|_| false)
     }

@@ -1,5 +1,8 @@
-//! The node's own key. While the cluster's managers are locked (`--autolock`), it is sealed with this manager's state: a stolen disk then
-//! speaks for no manager. The agent, which goes on while its manager waits for the unlock key, has a second one, with which it is a worker.
+//! The node's private key.
+//!
+//! With `--autolock`, the key is encrypted together with this manager's state, so a stolen disk cannot be used to
+//! impersonate a manager. The agent keeps running while the manager waits for the unlock key. For that it has a second
+//! key, with a worker certificate.
 
 use std::sync::PoisonError;
 
@@ -14,7 +17,7 @@ use super::{Cluster, Running};
 use crate::error::Result;
 
 impl Cluster {
-    /// This node's key, which is in memory while its file is sealed.
+    /// Returns the node's private key. The key is cached in memory, so it stays available while its file is encrypted.
     pub(super) fn key(&self) -> Result<NodeKey> {
         let mut known = self.key.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(key) = &*known {
@@ -24,7 +27,7 @@ impl Cluster {
         Ok(known.insert(key).clone())
     }
 
-    /// Opens it, if it is sealed: with the unlock key where the manager is locked.
+    /// Decrypts the node key into memory if its file is encrypted. A locked manager requires the unlock key.
     pub(super) fn open_key(&self, unlock: Option<&KeptKey>) -> Result<(), manager::Error> {
         let sealed = self.files.sealed_key().map_err(|error| manager::Error::Stopped { reason: error.to_string() })?;
         let Some(sealed) = sealed else { return Ok(()) };
@@ -35,7 +38,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Keeps it open, before the state that it is sealed with goes.
+    /// Stores the node key in plaintext. Call this before deleting the manager state that the key is encrypted with.
     pub(super) fn unseal_key(&self) -> Result<()> {
         if self.files.sealed_key()?.is_some() {
             self.files.unseal_key(&self.key()?)?;
@@ -43,18 +46,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Forgets the cluster, and who this node was there.
+    /// Deletes the node's membership and keys.
     pub(super) fn forget(&self) -> Result<()> {
         *self.key.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.files.forget()
     }
 
-    /// Whether only the agent's key can be used.
+    /// Returns whether the node key is encrypted and the manager is locked, so that only the agent key is usable.
     pub(super) fn is_sealed(&self) -> Result<bool> {
         Ok(*self.locked.borrow() && self.files.sealed_key()?.is_some())
     }
 
-    /// What the node shows: its own certificate, or the agent's while its manager is locked.
+    /// Returns the certificate and key that the node presents: its own, or the agent's while the manager is locked.
     pub(super) fn shown(&self, document: &Document) -> Result<(Document, NodeKey)> {
         match self.is_sealed()? {
             true => Ok((document.locked(), self.files.agent_key()?)),
@@ -62,7 +65,8 @@ impl Cluster {
         }
     }
 
-    /// Seals the node's key, or not, as the cluster wants its managers; whether nothing is left to do.
+    /// Encrypts or decrypts the node key to match the cluster's autolock setting. Returns `true` if nothing is left to
+    /// do.
     pub(super) async fn keep_key(&self, running: &Running, document: &Document) -> Result<bool, Status> {
         let Some(manager) = &running.manager else { return Ok(true) };
         let is_locked = manager.unlock_key().borrow().is_some();
@@ -71,7 +75,7 @@ impl Cluster {
             self.unseal_key().map_err(internal)?;
             return Ok(true);
         }
-        // Managers of the release before know of no second key.
+        // Managers of the previous release do not support a second key.
         if manager.level() == 0 {
             return Ok(true);
         }

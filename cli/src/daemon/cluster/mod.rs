@@ -1,10 +1,16 @@
-//! This node's part in a cluster: whether it runs a manager, whom its agent talks to, as whom, and how that changes while containers
-//! go on.
+//! This node's cluster membership: whether it runs a manager, which managers its agent connects to, and with which
+//! identity. All of these can change while containers keep running.
 //!
-//! - `file`: what is kept of it · `key`: who it is, also while its manager is locked · `address`: where it listens · `door`: the way to the manager while there is one
-//! - `join`: the first certificate, and the next ones · `cfssl`: those of an external CA · `change`: lone node, worker, manager, and back
-//! - `recover`: a cluster that goes on from a backup, or from what one manager has
-//! - `service`: what commands ask · `follow`: what the managers say
+//! - `state_file`: the persisted membership
+//! - `key`: the node's private key, including while its manager is locked
+//! - `address`: listen and advertise addresses
+//! - `router`: routes requests to the local manager, if there is one
+//! - `certificate`: first issue and renewal of the node certificate
+//! - `cfssl`: the client for an external CA
+//! - `role`: transitions between standalone node, worker and manager
+//! - `recover`: recovery from a backup or from one manager's state
+//! - `service`: the gRPC service that the CLI calls
+//! - `reconcile`: applies the state that the managers request
 
 mod address;
 mod cfssl;
@@ -46,55 +52,55 @@ use file::{Document, Files};
 pub use address::Said;
 pub use service::SwarmApi;
 
-/// What is kept of a node's place in a cluster, with the version that this release writes. It reads those before, too.
+/// The name of the membership file format and the version that this release writes. Earlier versions can be read too.
 pub const FORMATS: &[(&str, u32)] = &[("the node's place in a cluster", file::FORMAT)];
 
-/// What the agent needs of it, before there is anything else.
+/// The channel ends that the agent needs before the cluster node is started.
 pub struct AgentEnds {
-    /// Where managers are.
+    /// The current manager addresses and credentials.
     pub managers: watch::Receiver<Managers>,
-    /// How it stands with them.
+    /// The status of the agent's session with a manager.
     pub status: watch::Sender<SessionStatus>,
 }
 
-/// This node's part in a cluster.
+/// This node's cluster membership, and the manager and listener that it runs.
 pub struct Cluster {
     local_id: NodeId,
     data_dir: PathBuf,
     socket: PathBuf,
-    /// What the daemon was started with of its addresses.
+    /// The address flags that the daemon was started with.
     flags: Said,
-    /// What its manager knows of the log.
+    /// The highest feature level that this node's manager supports.
     level: u32,
     files: Files,
-    /// The node's key, once it is known.
+    /// The node's private key, cached after it is first loaded.
     key: std::sync::Mutex<Option<NodeKey>>,
-    /// The node's place, if it has one.
+    /// The node's membership, or `None` for a standalone node.
     place: watch::Sender<Option<Arc<Document>>>,
     managers: watch::Sender<Managers>,
     status: watch::Sender<SessionStatus>,
-    /// How other managers are spoken to.
+    /// The TLS configuration for connections to other managers.
     tls: watch::Sender<Option<Arc<ClientConfig>>>,
-    /// Where they reach this one.
+    /// The address at which other managers reach this node.
     own: watch::Sender<String>,
     gate: watch::Sender<Option<Gate>>,
-    /// Its manager waits for the unlock key.
+    /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
-    /// What other nodes are given.
+    /// The server that provides images to other nodes.
     images: Arc<ForNeighbours>,
     running: Mutex<Running>,
 }
 
-/// What runs; held while it changes.
+/// The running manager and listener. The mutex around this value is held during role changes.
 #[derive(Default)]
 struct Running {
     manager: Option<Arc<Manager>>,
-    /// What its state is locked with.
+    /// The key that locks the manager's state.
     unlock: Option<KeptKey>,
     listener: Option<Listener>,
 }
 
-/// The port for other nodes.
+/// The listener on the cluster port, which other nodes connect to.
 struct Listener {
     config: watch::Sender<Arc<ServerConfig>>,
     task: JoinHandle<()>,
@@ -106,7 +112,7 @@ impl Drop for Listener {
     }
 }
 
-/// What the agent and the cluster share, made before either.
+/// Creates the channels that the agent and the cluster node share. Called before either is started.
 pub fn ends(socket: &Path, data_dir: &Path) -> (watch::Sender<Managers>, watch::Sender<SessionStatus>, AgentEnds) {
     // The agent needs the id to read its saved assignments. A damaged file is reported by `Cluster::start`.
     let node = Files::new(data_dir).document().ok().flatten().and_then(|document| document.node);
@@ -116,7 +122,7 @@ pub fn ends(socket: &Path, data_dir: &Path) -> (watch::Sender<Managers>, watch::
 }
 
 impl Cluster {
-    /// Takes the node's place, and starts its manager if it is one.
+    /// Loads the node's membership, and starts a manager unless the node is a worker.
     pub async fn start(
         local_id: NodeId,
         data_dir: &Path,
@@ -127,7 +133,7 @@ impl Cluster {
     ) -> Result<Arc<Self>> {
         let files = Files::new(data_dir);
         let document = files.document()?;
-        // A restored state that was not taken over to the end.
+        // Finish or discard a restore that was interrupted.
         let restored = document.as_ref().map(|document| document.cluster);
         manager::recovery::settle(data_dir, restored).map_err(failed("take a restored state over"))?;
         let cluster = Arc::new(Self {
@@ -159,13 +165,13 @@ impl Cluster {
     }
 
     async fn resume(&self, running: &mut Running, document: Document) -> Result<()> {
-        // A join that was cut off may have left the state of the cluster before.
+        // An interrupted join may have left the state of the previous cluster behind.
         if document.role == NodeRole::Worker
             || Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))? != Some(document.cluster)
         {
             Manager::wipe(&self.data_dir).map_err(failed("forget its cluster"))?;
         }
-        // A key that was sealed with a state that is gone opens no more than one that is locked.
+        // A key that was encrypted with deleted manager state cannot be decrypted, so treat the manager as locked.
         let is_lost = || Ok::<_, Error>(self.files.sealed_key()?.is_some() && !Manager::has_state(&self.data_dir));
         if document.role == NodeRole::Manager
             && (Manager::is_locked(&self.data_dir).map_err(failed("start its manager"))? || is_lost()?)
@@ -186,11 +192,13 @@ impl Cluster {
             self.forget_place();
             return Ok(());
         }
-        // The port is opened by `follow`: containers and commands must not wait for somebody else to let go of it.
+        // The reconcile loop opens the cluster port, so that containers and commands do not wait for another process to
+        // release it.
         Ok(())
     }
 
-    /// Whether the file says that the cluster is open, and the state that it is not.
+    /// Returns whether `swarm init` was interrupted: the membership file exists, but the Raft state has no cluster
+    /// identity.
     fn was_cut_off(&self, running: &Running) -> bool {
         let Some(manager) = &running.manager else { return false };
         let state = manager.store().snapshot();
@@ -203,7 +211,8 @@ impl Cluster {
         self.managers.send_replace(Managers::local(self.socket.clone()));
     }
 
-    /// Uses a place from now on: towards other managers, and for the agent's sessions.
+    /// Activates a membership: publishes its identity and addresses for connections to other managers and for the
+    /// agent's sessions.
     fn speak(&self, document: &Document) -> Result<()> {
         let (shown, key) = self.shown(document)?;
         let identity = shown.identity(&key);
@@ -251,7 +260,8 @@ impl Cluster {
         Manager::start(config).await
     }
 
-    /// Who asks an external CA; a lone node as whom it is lent by a backup.
+    /// Returns the client for external CAs. A standalone node that restores a backup authenticates with the
+    /// `backup_identity` taken from that backup.
     fn signers(&self, lent: Option<Identity>) -> Signers {
         Some(Arc::new(cfssl::Cfssl { managers: self.managers.subscribe(), lent: lent.map(Arc::new) }))
     }
@@ -271,13 +281,15 @@ impl Cluster {
         }
     }
 
-    /// Ends the manager, if there is one, and forgets its state.
+    /// Stops the manager, if one is running, and deletes its state. Decrypts the node key first so that it stays
+    /// usable.
     async fn dismiss(&self, running: &mut Running) -> Result<()> {
         self.unseal_key()?;
         self.forget_state(running).await
     }
 
-    /// The same for a node whose key goes too, or cannot be opened.
+    /// Stops the manager and deletes its state without decrypting the node key. Use this when the key is deleted too,
+    /// or cannot be decrypted.
     async fn forget_state(&self, running: &mut Running) -> Result<()> {
         self.stop_manager(running).await;
         running.unlock = None;
@@ -285,7 +297,7 @@ impl Cluster {
         Manager::wipe(&self.data_dir).map_err(failed("forget its cluster"))
     }
 
-    /// Opens the port for other nodes.
+    /// Starts serving other nodes on the cluster port.
     fn listen(&self, running: &mut Running, listener: TcpListener, document: &Document, key: &NodeKey) -> Result<()> {
         let config = Arc::new(document.identity(key).server(Clients::All)?);
         let (config, configs) = watch::channel(config);
@@ -297,49 +309,49 @@ impl Cluster {
         Ok(())
     }
 
-    /// The services of commands, with those of the manager.
+    /// Returns the layer for client connections, which serves `services` and the manager's API.
     pub fn with_manager(&self, services: Routes) -> impl tower::Layer<Routes, Service = Door> + Clone + use<> {
         tower_layer(Door::beside(self.gate.subscribe(), self.locked.subscribe(), services))
     }
 
-    /// What agents on this machine ask the manager.
+    /// Returns the layer for the local agent's connections, which serves only the manager's API.
     pub fn of_manager(&self) -> impl tower::Layer<Routes, Service = Door> + Clone + use<> {
         tower_layer(Door::of_managers(self.gate.subscribe(), self.locked.subscribe()))
     }
 
-    /// This node's manager, if it is one.
+    /// Returns the local manager, if one is running.
     pub async fn manager(&self) -> Option<Arc<Manager>> {
         self.running.lock().await.manager.clone()
     }
 
-    /// Whether the agent has a session with a manager.
+    /// Returns whether the agent has a session with a manager.
     pub fn has_session(&self) -> bool {
         self.status.borrow().error.is_none()
     }
 
-    /// Ends the manager, if there is one, in order.
+    /// Gracefully stops the manager, if one is running.
     pub async fn shutdown(&self) {
         let mut running = self.running.lock().await;
         self.stop_manager(&mut running).await;
     }
 
-    /// This node's id: the one that managers assigned, or else its local id.
+    /// Returns this node's ID: the ID that the managers assigned, or else the local ID.
     fn node(&self) -> NodeId {
         self.place().and_then(|place| place.node).unwrap_or(self.local_id)
     }
 
-    /// Where this node listens and is reached, and its place.
+    /// Returns the node's membership, including its addresses, or `None` for a standalone node.
     fn place(&self) -> Option<Arc<Document>> {
         self.place.borrow().clone()
     }
 }
 
-/// The layer that puts the door before everything; it has what was behind it already.
+/// Returns a layer that replaces the inner service with the router, which already holds the services that it routes to.
 fn tower_layer(door: Door) -> impl tower::Layer<Routes, Service = Door> + Clone {
     tower::layer::layer_fn(move |_: Routes| door.clone())
 }
 
-/// Binds a port; an error for the person who chose it.
+/// Binds the cluster port. On failure, the error explains how to choose another address.
 async fn bind(address: SocketAddr) -> Result<TcpListener, tonic::Status> {
     TcpListener::bind(address).await.map_err(|error| {
         tonic::Status::failed_precondition(format!(

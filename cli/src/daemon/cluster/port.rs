@@ -1,4 +1,4 @@
-//! The cluster port: sorts clients by their certificate and serves each kind with its own HTTP/2 limits (ADR 48).
+//! The cluster port: classifies clients by their certificate and serves each class with its own HTTP/2 limits (ADR 48).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,14 +17,16 @@ use tower::layer::layer_fn;
 use super::door::Door;
 use crate::daemon::serve::server;
 
-/// Concurrent requests on a connection without a certificate. A join needs one.
+/// The maximum number of concurrent requests on a connection without a certificate. A join needs only one.
 const ANONYMOUS_STREAMS: u32 = 2;
-/// Concurrent requests on a worker's connection. The manager's gate also limits them across connections.
+/// The maximum number of concurrent requests on a worker's connection. The manager's middleware also limits them across
+/// connections.
 const WORKER_STREAMS: u32 = 128;
-/// Bytes that a worker's connection may have sent and that the manager has not read yet.
+/// The maximum number of bytes that a worker's connection may send before the manager reads them.
 const WORKER_WINDOW: u32 = 2 * api::carried::WINDOW;
 
-/// Returns the stage of a client after its handshake. A certificate that names no node grants nothing.
+/// Returns the admission stage of a client after its TLS handshake. A certificate without a node ID is treated as
+/// anonymous.
 pub fn classify(caller: &Caller) -> Stage {
     match caller.certificate.as_ref().and_then(api::identity::peer) {
         None => Stage::Anonymous,
@@ -43,7 +45,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<
     let ((to_anonymous, anonymous), (to_workers, workers), (to_managers, managers)) = (channel(), channel(), channel());
     let sort = async move {
         while let Some(client) = clients.recv().await {
-            // Sending fails only if a server has ended, which ends this future too.
+            // Sending fails only if a server has exited, which also completes this future.
             match client.slot().stage() {
                 None => {}
                 Some(_) if !client.speaks_grpc() => serve_images(client, images.clone()),
@@ -74,7 +76,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<
     }
 }
 
-/// Serves the distribution API, which nodes request over HTTP/1.1 with their registry client.
+/// Serves the distribution API, which other nodes call over HTTP/1.1 with their registry client.
 fn serve_images(client: Client, images: Arc<ForNeighbours>) {
     let caller = client.connect_info();
     tokio::spawn(image::registry::serve::connection(client, move |request| {

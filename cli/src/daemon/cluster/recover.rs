@@ -1,4 +1,4 @@
-//! A cluster that has lost its managers goes on with this node: from a backup, or from what this manager has.
+//! Recovery of a cluster that has lost its managers, either from a backup or from this manager's state.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,14 +23,14 @@ use super::change::internal;
 use super::file::Document;
 use super::{Cluster, Running, address, bind};
 
-/// Most bytes of a backup.
+/// The maximum size of a backup in bytes.
 const LONGEST: usize = 4 << 30;
-/// How long a manager of the cluster that is restored may take to show that it lives.
+/// The connection timeout for checking whether another manager of the cluster is still alive.
 const CONNECT: Duration = Duration::from_secs(2);
-/// How long one that leads may take to show that it makes changes.
+/// The time that a leader has to prove that it can commit changes.
 const PROOF: Duration = Duration::from_secs(5);
 
-/// A backup as a client sends it, read to its end before anything is done with it.
+/// Receives a complete backup from the client, then decrypts it.
 pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHeader, Backup), Status> {
     use restore_request::Part;
     let Some(Part::Header(header)) = parts.message().await?.and_then(|message| message.part) else {
@@ -54,12 +54,12 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
     Ok((header, backup))
 }
 
-/// Managers of a state, by address.
+/// Returns the addresses of the managers recorded in `state`.
 fn managers(state: &State) -> BTreeSet<String> {
     manager::membership::addresses(state).into_iter().collect()
 }
 
-/// The managers among them that answer, and are of the cluster.
+/// Returns the addresses of the managers in `state` that respond with a certificate from this cluster's CA.
 async fn alive(state: &State) -> Result<Vec<String>, Status> {
     let ca = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()).map(|identity| &identity.ca);
     let Some(ca) = ca else { return Ok(Vec::new()) };
@@ -81,7 +81,7 @@ impl Cluster {
         Ok(Founder { node: self.node(), public_key, address, certificate_request })
     }
 
-    /// `swarm restore`.
+    /// Handles `swarm restore`: makes this standalone node the only manager of the cluster in the backup.
     pub(super) async fn restore(&self, header: RestoreHeader, backup: Backup) -> Result<RestoreReply, Status> {
         let mut running = self.running.lock().await;
         self.must_be_alone()?;
@@ -109,7 +109,7 @@ impl Cluster {
         (document.ca, document.authority, document.certificate) = (ca, authority, issued.chain);
         (document.issued_at, document.expires_at) = (crate::clock::now(), issued.expires_at);
         document.managers = vec![advertised.to_string()];
-        // From here on the restored state counts, even if this daemon is killed.
+        // This is the commit point: from here on, the restored state is used even if the daemon is killed.
         self.files.save(&document).map_err(internal)?;
         self.stop_manager(&mut running).await;
         running.unlock = None;
@@ -125,7 +125,7 @@ impl Cluster {
         Ok(RestoreReply { node: self.node().to_string(), cluster: cluster.to_string(), address: own, removed })
     }
 
-    /// A place with a certificate that this manager issues by itself, with what its state has of the CA.
+    /// Returns the membership with a new certificate, which this manager issues to itself using the CA in `state`.
     async fn certified(&self, mut document: Document, key: &NodeKey, state: &State) -> Result<Document, Status> {
         let founder = self.founder(key, document.address)?;
         let issued = recovery::certificate(state, &founder, &self.signers(None)).await;
@@ -135,8 +135,11 @@ impl Cluster {
         Ok(document)
     }
 
-    /// The same for a manager that was away until its certificate had ended, maybe with all others, so that there is nobody to ask. `None`: by its
-    /// state this node is no manager, or by its clock no certificate is valid.
+    /// Issues a certificate to this manager after its own has expired during downtime. The other managers' certificates
+    /// may have expired too, so none of them can be asked.
+    ///
+    /// Returns `None` if the state does not list this node as a manager, or if the new certificate is not valid by the
+    /// local clock.
     pub(super) async fn certify_itself(
         &self,
         manager: &manager::Manager,
@@ -148,7 +151,7 @@ impl Cluster {
             return Ok(None);
         }
         let renewed = self.certified(document.clone(), &key, &state).await?;
-        // A clock that begins in 1970 is set before long, and the certificate of before may be good then.
+        // A clock that starts in 1970 is usually corrected soon, and the previous certificate may then be valid again.
         Ok(Some(renewed).filter(|renewed| renewed.identity(&key).is_accepted()))
     }
 
@@ -179,7 +182,8 @@ impl Cluster {
         }
     }
 
-    /// Who leads, if changes can be made. The one that this manager has heard of last may be gone, or have lost the others.
+    /// Returns the leader if it can commit changes. The last leader known to this manager may be down or may have lost
+    /// its quorum.
     async fn working_leader(&self, manager: &manager::Manager) -> Option<String> {
         let store = manager.store();
         let leader = store.leadership().borrow().clone();
@@ -197,7 +201,8 @@ impl Cluster {
         works.then_some(leader)
     }
 
-    /// Whether a manager makes changes: a backup begins with one, of nothing.
+    /// Returns whether the manager at `leader` can commit changes. Probes it with a backup request, which starts by
+    /// committing an empty change.
     async fn proves_to_lead(&self, leader: &str) -> bool {
         let (Ok(address), Some(tls)) = (leader.parse(), self.tls.borrow().clone()) else { return false };
         let Ok(channel) = api::remote::connect_manager(address, tls, CONNECT).await else { return false };
@@ -205,14 +210,14 @@ impl Cluster {
         ControlClient::new(channel).backup(BackupRequest { key: key.reveal().to_vec() }).await.is_ok()
     }
 
-    /// `swarm init --force-new-cluster`.
+    /// Handles `swarm init --force-new-cluster`: makes this manager the only member of the Raft group.
     pub(super) async fn force_new(&self, request: InitRequest) -> Result<InitReply, Status> {
         let mut running = self.running.lock().await;
         let before = self.must_be_forsaken(&running).await?;
         let later = Said::new(request.listen_address, request.advertise_address, String::new()).within(&self.flags)?;
         let mut said = before.said().or_later(&later);
         let mut addresses = said.find(&[], Some(before.address.ip()))?;
-        // Nothing is said of it now, and the address of before is another machine's.
+        // No advertise address was given, and the previous one no longer belongs to this machine.
         if later.advertise.is_empty() && !address::is_own(addresses.advertised.ip()) {
             said.advertise.clear();
             addresses = said.find(&[], None)?;
@@ -223,12 +228,12 @@ impl Cluster {
         let founder = self.founder(&key, document.address)?;
         self.stop_manager(&mut running).await;
         let refounded = recovery::refound(&self.data_dir, &founder, running.unlock.as_ref()).await;
-        // Also after a failure: this node goes on as what it was.
+        // Restart the manager even after a failure, so that the node keeps its previous role.
         self.run_manager(&mut running, Some(&before)).await.map_err(internal)?;
         refounded.map_err(|error| to_status(&error))?;
         let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
         let state = manager.store().snapshot();
-        // The one before may have ended while there was nobody to renew it.
+        // The previous certificate may have expired while no leader was available to renew it.
         let document = self.certified(document, &key, &state).await?;
         self.files.save(&document).map_err(internal)?;
         self.speak(&document).map_err(internal)?;

@@ -1,4 +1,4 @@
-//! `orca.swarm.v1.Swarm`: what commands ask of this node's part in a cluster.
+//! The `orca.swarm.v1.Swarm` gRPC service, through which the CLI queries and changes this node's cluster membership.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use tonic::{Request, Response, Status};
 
 use super::Cluster;
 
-/// The service of this API.
+/// The implementation of the `Swarm` gRPC service.
 pub struct SwarmApi {
     cluster: Arc<Cluster>,
 }
 
 impl SwarmApi {
-    /// As what tonic routes to.
+    /// Creates the tonic server for this service.
     pub fn server(cluster: Arc<Cluster>) -> SwarmServer<Self> {
         SwarmServer::new(Self { cluster })
     }
 
-    /// Carries a change out to its end, even if the client goes away.
+    /// Runs a membership change to completion, even if the client disconnects.
     async fn change<R: Send + 'static, F>(&self, work: impl FnOnce(Arc<Cluster>) -> F) -> Result<Response<R>, Status>
     where
         F: Future<Output = Result<R, Status>> + Send + 'static,

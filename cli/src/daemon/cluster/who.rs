@@ -1,4 +1,4 @@
-//! Who gives a command: a user of this machine, or whom a certificate is of.
+//! Identifies the caller of a request: a local user, or the subject of a client certificate.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,15 +8,16 @@ use api::listener::Caller;
 use http::Extensions;
 use tonic::transport::server::UdsConnectInfo;
 
-/// How long a user's name is good for: clients may ask thousands of times a second.
+/// How long a user name is cached. Clients may send thousands of requests per second.
 const KEPT: Duration = Duration::from_secs(10);
 
-/// Names of users, each with when it was looked up; clones share them.
+/// A cache of user names and their lookup times, by UID. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub struct Names(Arc<Mutex<BTreeMap<u32, (Instant, String)>>>);
 
 impl Names {
-    /// The name for the journal: `root@host1` over the socket, the certificate's name over TLS.
+    /// Returns the caller's name for the audit log: for example `root@host1` on the Unix socket, or the certificate's
+    /// common name over TLS.
     pub fn asks(&self, connection: &Extensions) -> String {
         if let Some(Caller { certificate, address }) = connection.get() {
             let name = certificate.as_ref().and_then(api::identity::common_name);
@@ -43,7 +44,7 @@ impl Names {
     }
 }
 
-/// The name of a user (passwd(5)), or the number where it has none.
+/// Returns the name of a UID from passwd(5) text, or the UID itself if it has no entry.
 fn name(passwd: &str, user: u32) -> String {
     let found = passwd.lines().find_map(|line| {
         let mut fields = line.split(':');

@@ -1,7 +1,10 @@
-//! Between two daemons. The one before has ended in order, and its process runs this small part of the same program, which starts the next
-//! program as a daemon, on the node as it is, and looks whether it comes up. If so, that gets the file's name and this process. If not, the one
-//! before gets it back. Whoever started the daemon sees one process that never ends, and a machine that loses its power finds a
-//! whole program under the name.
+//! The trampoline that runs between the old and the new daemon during an upgrade.
+//!
+//! After a graceful shutdown, the old daemon's process executes this small part of the same binary. It starts the new
+//! binary as a trial daemon on the node's real state and waits for it to become ready. On success, the new binary
+//! replaces the old file and is executed in this process. On failure, the old binary is executed again.
+//!
+//! The supervisor sees one process that never exits. After a power failure, the path always holds a complete binary.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -18,23 +21,23 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 
 use crate::error::Error;
 
-/// The variable by which the program before learns why it goes on.
+/// The environment variable that passes the reason for a rollback to the previous binary.
 pub const GONE_BACK: &str = "ORCA_GONE_BACK";
-/// Where a service manager is told that a daemon is ready (sd_notify(3)).
+/// The environment variable that names the service manager's readiness socket (sd_notify(3)).
 const NOTIFY: &str = "NOTIFY_SOCKET";
 
-/// How long the next daemon may take until it is ready, and then to end.
+/// The time allowed for the trial daemon to become ready, and again for it to exit.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// How often it is looked whether it has ended.
+/// The interval for checking whether the trial daemon has exited.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Where the next program waits beside the one in `program`.
+/// Returns the path at which the new binary is staged, in the same directory as `program`.
 pub fn next_to(program: &Path) -> PathBuf {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     program.with_file_name(format!(".{name}.next"))
 }
 
-/// Begins: this process runs [`main`] from here on. Returns only if it cannot.
+/// Re-executes this process as the trampoline ([`main`]). Returns only if the exec fails.
 pub fn begin(next: &Path, program: &Path) -> Error {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
@@ -43,7 +46,7 @@ pub fn begin(next: &Path, program: &Path) -> Error {
     Error::Start { action: "give way to another program", reason: source.to_string() }
 }
 
-/// `orca changeover NEXT PROGRAM DAEMON-ARGUMENTS…`
+/// Runs `orca changeover NEXT PROGRAM DAEMON-ARGUMENTS…`.
 pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(next), Some(program)) = (words.next().map(PathBuf::from), words.next().map(PathBuf::from)) else {
         eprintln!("orca changeover: it is run by a daemon that is upgraded");
@@ -69,14 +72,14 @@ pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Gives the next program the name of the one before, durably.
+/// Renames the new binary over the old one and syncs the directory.
 fn install(next: &Path, program: &Path) -> Result<(), String> {
     let renamed = fs::rename(next, program);
     let synced = renamed.and_then(|()| program.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
     synced.map_err(|error| format!("it cannot get the name {}: {error}", program.display()))
 }
 
-/// Runs a program as this node's daemon until it is ready, and ends it again.
+/// Runs `program` as this node's daemon until it is ready, then stops it.
 fn attempt(program: &Path, words: &[OsString]) -> Result<(), String> {
     let failed = |error: io::Error| format!("it cannot be tried: {error}");
     let name = format!("orca-changeover-{}", std::process::id());
@@ -85,9 +88,9 @@ fn attempt(program: &Path, words: &[OsString]) -> Result<(), String> {
     ready.set_read_timeout(Some(LOOK)).map_err(failed)?;
     let mut command = Command::new(program);
     command.args(words).env(NOTIFY, format!("@{name}")).env_remove(GONE_BACK).stderr(Stdio::piped());
-    // SAFETY: prctl(2) is async-signal-safe, and touches nothing of the parent.
+    // SAFETY: prctl(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
-        // Who ends this process means the daemon.
+        // Terminating this process must also stop the trial daemon.
         command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
     }
     let mut daemon = command.spawn().map_err(|error| format!("it does not run: {error}"))?;
@@ -114,10 +117,10 @@ fn wait_until_ready(daemon: &mut Child, ready: &UnixDatagram, last_words: &Recei
     Err(format!("it was not ready within {} s", PATIENCE.as_secs()))
 }
 
-/// Ends it in order, or at all.
+/// Stops the trial daemon with SIGTERM, or with SIGKILL after a timeout.
 fn end(daemon: &mut Child) -> io::Result<()> {
     let begin = Instant::now();
-    // It may have ended by itself.
+    // The daemon may already have exited.
     let _ = kill_process(Pid::from_child(daemon), Signal::TERM);
     while begin.elapsed() < PATIENCE {
         if daemon.try_wait()?.is_some() {
@@ -129,7 +132,8 @@ fn end(daemon: &mut Child) -> io::Result<()> {
     daemon.wait().map(drop)
 }
 
-/// Writes what it says into this process's log; the last line comes when it says no more.
+/// Copies the trial daemon's stderr to this process's log. The returned channel yields the last line once the stream
+/// closes.
 fn pass_on(daemon: &mut Child) -> Receiver<String> {
     let (sender, receiver) = channel();
     if let Some(stream) = daemon.stderr.take() {

@@ -1,5 +1,5 @@
-//! What a node has on its disk and in processes that outlive the daemon, and whether another program reads it. A release reads what it
-//! writes and everything before; golden files hold it to that.
+//! Checks whether another binary supports the formats that this node uses on disk and in processes that outlive the
+//! daemon. Each release reads the versions that it writes and all earlier ones, which golden files enforce.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,18 +9,19 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-/// How long a program may take to say what it reads.
+/// The time allowed for a binary to list the formats that it supports.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long somebody who was just forked may hold a file open that was just written.
+/// The delay before retrying an exec that failed because a freshly forked child still had the new file open for
+/// writing.
 const BUSY: Duration = Duration::from_millis(20);
 
-/// Each with the version that this release writes.
+/// Returns the name of each format and the version that this release writes.
 fn own() -> impl Iterator<Item = (&'static str, u32)> {
     let lists = [agent::FORMATS, image::FORMATS, manager::FORMATS, net::FORMATS, super::super::cluster::FORMATS];
     lists.into_iter().flatten().copied()
 }
 
-/// `orca formats`: a release, then a line a format.
+/// Runs `orca formats`, which prints the release and then one line per format.
 pub fn main() -> ExitCode {
     let lines: String = own().map(|(name, version)| format!("{version} {name}\n")).collect();
     match crate::output::format::write(&format!("orca {}\n{lines}", env!("CARGO_PKG_VERSION"))) {
@@ -29,7 +30,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The release of a program that reads everything on this node, whose managers use the log up to `level`; else why it cannot be the next one.
+/// Checks that `program` supports all formats on this node, where the managers use the Raft log at feature level
+/// `level`. Returns the binary's release, or the reason why it is incompatible.
 pub async fn check(program: &Path, level: u32) -> Result<String, String> {
     let output = tokio::time::timeout(PATIENCE, ask(program)).await;
     let output = output.map_err(|_| format!("it says nothing within {} s: is it orca?", PATIENCE.as_secs()))?;
@@ -45,14 +47,15 @@ async fn ask(program: &Path) -> io::Result<std::process::Output> {
         let mut command = Command::new(program);
         command.arg("formats").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         match command.output().await {
-            // A process between fork and exec has what this one had open (execve(2), ETXTBSY).
+            // Between fork and exec, a child holds the files that this process had open (execve(2), ETXTBSY).
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => tokio::time::sleep(BUSY).await,
             other => return other,
         }
     }
 }
 
-/// The release that says this of itself, if it reads all that is `needed`.
+/// Parses the output of `orca formats` and returns the release if it supports all `needed` formats. Returns `Ok(None)`
+/// if the output is not from Orca.
 fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Result<Option<String>, String> {
     let mut lines = text.lines();
     let Some(release) = lines.next().and_then(|line| line.strip_prefix("orca ")) else { return Ok(None) };

@@ -1,12 +1,12 @@
-//! Children of the program that this process ran before an upgrade: shims above all, which end with their containers. As their parent it
-//! has to take note of that, or the kernel keeps a trace of each.
+//! Reaps the children inherited from the daemon that this process ran before an upgrade. Most are shims, which exit
+//! with their containers. Without reaping, each would remain a zombie.
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Result};
 
-/// Begins to wait for those that there are. Before any other child is started.
+/// Spawns a task that reaps the existing children. Call this before starting any other child.
 pub fn reap() -> Result<()> {
     let mut children = children();
     if children.is_empty() {
@@ -25,7 +25,7 @@ pub fn reap() -> Result<()> {
     Ok(())
 }
 
-/// Of all threads: each knows those that it has started (proc(5)).
+/// Returns the children of all threads. The kernel lists each child under the thread that started it (proc(5)).
 fn children() -> Vec<Pid> {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let lists = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok());

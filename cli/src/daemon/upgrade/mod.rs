@@ -1,9 +1,9 @@
-//! `orca daemon upgrade`: another program takes a running daemon's place, under the same process number, while containers, tunnel and names
-//! go on. One that does not come up gives way to the one before.
+//! `orca daemon upgrade`: replaces the binary of a running daemon and keeps its PID. Containers, the overlay network
+//! and DNS keep working. If the new binary fails to start, the previous one is restored.
 //!
-//! - `service`: takes the program and looks whether it reads what this node has (`formats`)
-//! - `changeover`: the small process between two daemons, which tries the next one
-//! - `inherited`: what is left of the one before
+//! - `service`: receives the new binary and checks that it supports this node's data formats (`compat`)
+//! - `trampoline`: the small process that runs between two daemons and tests the new one
+//! - `reaper`: reaps the children inherited from the previous daemon
 
 pub mod changeover;
 pub mod formats;
@@ -27,20 +27,21 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::stream::read_chunk;
 
-/// How long the daemon may take to answer again: longer than a program that does not come up is waited for.
+/// The maximum time to wait for the daemon to respond again. Longer than the time after which a new binary that fails
+/// to start is rolled back.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How often it is asked.
+/// The interval at which the restarting daemon is polled.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Arguments of `orca daemon upgrade`.
 #[derive(Debug, clap::Args)]
 pub struct UpgradeArgs {
-    /// The program to run from now on [default: the one that runs this command]
+    /// The new binary to run [default: the binary that runs this command]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
 
-/// Has a running daemon give way to another program, and waits for what comes of it.
+/// Sends a new binary to a running daemon and waits for the result of the upgrade.
 pub async fn upgrade(host: &Host, args: UpgradeArgs) -> Result<()> {
     let path = args.file.as_deref().unwrap_or(Path::new("/proc/self/exe"));
     let failed = |source| Error::File { action: "read", path: path.into(), source };
@@ -60,7 +61,8 @@ pub async fn upgrade(host: &Host, args: UpgradeArgs) -> Result<()> {
     format::write(&outcome(&before.release, &now.release, is_locked))
 }
 
-/// What has come of it. A manager whose state is locked does nothing until somebody gives it the key.
+/// Formats the success message. Adds an unlock hint if the manager is locked, because it does nothing until it is
+/// unlocked.
 fn outcome(before: &str, now: &str, is_locked: bool) -> String {
     let more = if is_locked { format!("{}\n", manager::Error::Locked) } else { String::new() };
     format!("Upgraded from orca {before} to {now}.\n{more}")
@@ -69,14 +71,15 @@ fn outcome(before: &str, now: &str, is_locked: bool) -> String {
 async fn send(mut program: impl AsyncRead + Unpin + Send, chunks: mpsc::Sender<UpgradeRequest>) -> std::io::Result<()> {
     while let Some(chunk) = read_chunk(&mut program).await? {
         if chunks.send(UpgradeRequest { chunk }).await.is_err() {
-            // The daemon has said why it takes no more.
+            // The daemon has stopped reading, and its response contains the reason.
             return Ok(());
         }
     }
     Ok(())
 }
 
-/// The daemon once it runs again: as another run of the same process. What is only tried has a number of its own.
+/// Waits until the daemon is running again with the same PID and a new start time. The trial run of the new binary has
+/// a different PID and is ignored.
 async fn settled(host: &Host, before: &GetDaemonReply) -> Result<GetDaemonReply> {
     let again = async {
         loop {

@@ -1,4 +1,4 @@
-//! `orca.daemon.v1.Daemon`.
+//! The `orca.daemon.v1.Daemon` gRPC service.
 
 use std::fs;
 use std::io::{self, Write};
@@ -16,10 +16,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::super::cluster::Cluster;
 use super::{changeover, formats};
 
-/// Most bytes of a program.
+/// The maximum size of an uploaded binary in bytes.
 const LONGEST: u64 = 1 << 30;
 
-/// The service of this API; clones share all.
+/// The implementation of the `Daemon` gRPC service. Clones share their state.
 #[derive(Clone)]
 pub struct DaemonApi(Arc<Parts>);
 
@@ -28,12 +28,12 @@ struct Parts {
     cluster: Arc<Cluster>,
     started_at: Timestamp,
     gone_back: String,
-    /// Who ends the daemon when the next program is ready, at this path. Held while one is taken.
+    /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. Locked during an upload.
     give_way: Mutex<mpsc::Sender<PathBuf>>,
 }
 
 impl DaemonApi {
-    /// Of a daemon whose program is in this file.
+    /// Creates the service for a daemon whose binary is at `program`.
     pub fn new(program: PathBuf, cluster: Arc<Cluster>, give_way: mpsc::Sender<PathBuf>) -> Self {
         let gone_back = std::env::var(changeover::GONE_BACK).unwrap_or_default();
         if !gone_back.is_empty() {
@@ -46,7 +46,7 @@ impl DaemonApi {
         Self(Arc::new(Parts { program, cluster, started_at, gone_back, give_way }))
     }
 
-    /// As what tonic routes to.
+    /// Creates the tonic server for this service.
     pub fn server(&self) -> DaemonServer<Self> {
         DaemonServer::new(self.clone())
     }
@@ -88,12 +88,12 @@ impl Daemon for DaemonApi {
         match checked {
             Ok(release) => {
                 tracing::info!(release, "giving way to another program; containers go on");
-                // An error means that the daemon is ending anyway.
+                // An error means that the daemon is already shutting down.
                 let _ = give_way.send(next).await;
                 Ok(Response::new(UpgradeReply { release }))
             }
             Err(status) => {
-                // The error to tell is the first one; the next upgrade overwrites it.
+                // Report the original error. If the removal fails, the next upgrade overwrites the file.
                 let _ = fs::remove_file(&next);
                 Err(status)
             }
@@ -101,7 +101,7 @@ impl Daemon for DaemonApi {
     }
 }
 
-/// Writes the program beside the one that runs: from there it can take its name at once.
+/// Writes the uploaded binary next to the running one, so that it can later be renamed into place atomically.
 async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(), Status> {
     let failed = |error: io::Error| {
         Status::failed_precondition(format!("cannot write {}: {error}; nothing has changed", path.display()))

@@ -1,4 +1,4 @@
-//! Each flag of `service create` is found in the spec, and where it belongs.
+//! Tests that each flag of `service create` sets the right field of the spec.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn spec(flags: &str) -> ServiceSpec {
     Line::try_parse_from(words).unwrap().args.spec("web".into()).unwrap()
 }
 
-/// Fails unless the flags do this to a spec, and nothing else.
+/// Asserts that `flags` make exactly this change to the default spec.
 #[track_caller]
 fn does(flags: &str, change: impl FnOnce(&mut ServiceSpec)) {
     let mut expected = spec("");

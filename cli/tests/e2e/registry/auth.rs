@@ -1,4 +1,4 @@
-//! Who one is: TLS, basic authentication, tokens, logins and helpers.
+//! Tests for registry authentication: TLS, basic authentication, tokens, logins and credential helpers.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::server::{Request, Response, Server};
 use super::{Registry, orca_as};
 use crate::support::Node;
 
-/// An address of the host that is not the loopback's, so that nothing about it may be insecure.
+/// A non-loopback address of the host, so that the registry is not treated as insecure by default.
 const OUTSIDE: &str = "192.0.2.7";
 
 struct Authority {
@@ -30,7 +30,7 @@ impl Authority {
         Self { certificate, issuer: Issuer::new(params, key) }
     }
 
-    /// Writes a server's certificate and key; their places.
+    /// Writes a server certificate and key to `dir`, and returns their paths.
     fn server(&self, dir: &Path, name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(vec![name.to_owned()]).unwrap().signed_by(&key, &self.issuer).unwrap();
@@ -107,7 +107,7 @@ fn a_registry_is_trusted_by_its_ca_and_known_by_password() {
     let (ok, said) = run(&["login", &registry.address], "");
     assert!(ok && said.contains("Authenticating with existing credentials"), "{said}");
 
-    // The same by a credential helper, which keeps the secret out of the file.
+    // Log in through a credential helper, which keeps the secret out of `config.json`.
     helper(&node);
     std::fs::write(config.join("config.json"), r#"{"credsStore": "test", "other": 1}"#).unwrap();
     assert!(run(&login, "pass:word").0);
@@ -120,7 +120,7 @@ fn a_registry_is_trusted_by_its_ca_and_known_by_password() {
     let given = format!(r#"{{"auths":{{"{}":{{"auth":"{}"}}}}}}"#, registry.address, STANDARD.encode("user:pass:word"));
     let pushed = orca_as(&node, &config, &["push", &name]).env("DOCKER_AUTH_CONFIG", given).output().unwrap();
     assert!(pushed.status.success(), "{pushed:?}");
-    // What was removed by the helper alone keeps nobody from logging out.
+    // Logout succeeds even if the credential was already deleted from the helper.
     assert!(run(&login, "pass:word\n").0);
     std::fs::remove_file(node.files().join("bin/kept")).unwrap();
     let (ok, said) = run(&["logout", &registry.address], "");
@@ -129,7 +129,7 @@ fn a_registry_is_trusted_by_its_ca_and_known_by_password() {
     assert!(!node.daemon_log().contains("pass:word"));
 }
 
-/// A credential helper that keeps one secret in a file.
+/// Installs a credential helper that stores one secret in a file.
 fn helper(node: &Node) {
     let script = "#!/bin/sh\nkept=\"$(dirname \"$0\")/kept\"\ncase $1 in\nstore) cat > $kept ;;\nget) cat >/dev/null; if [ -f $kept ]; then cat $kept; \
                   else echo credentials not found in native keychain; exit 1; fi ;;\n\
@@ -155,7 +155,7 @@ fn without_tls_only_the_loopback_and_what_was_said_to_be_insecure() {
         assert_eq!(output.status.success(), works, "{address}: {error}\n{}", registry.log());
         assert!(works || error.contains("answers without TLS"), "{error}");
     }
-    // This the command asks by itself.
+    // For `inspect --remote`, the client contacts the registry directly.
     let name = format!("{OUTSIDE}:5000/box:1");
     let look = |more: &[&str]| {
         let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
@@ -164,7 +164,8 @@ fn without_tls_only_the_loopback_and_what_was_said_to_be_insecure() {
     assert_eq!((look(&[]), look(&["--insecure"])), (false, true));
 }
 
-/// Gives tokens for what the user asks, if it is his password, as <https://distribution.github.io/distribution/spec/auth/jwt/> has it.
+/// Token endpoint that follows <https://distribution.github.io/distribution/spec/auth/jwt/>. It grants the requested
+/// scopes for the correct password, and only `pull` to anonymous clients.
 fn token(request: &Request, signer: &ring::signature::EcdsaKeyPair, certificate: &Certificate) -> Response {
     let query = request.path.split_once('?').map_or("", |(_, query)| query);
     let basic = format!("Basic {}", STANDARD.encode("user:secret"));
@@ -221,7 +222,7 @@ fn tokens_are_asked_for_with_the_scopes_that_are_needed() {
     assert!(!ok && said.contains("push access denied"), "{said}\n{}", registry.log());
     let (ok, said) = run(&["login", "-u", "user", "-p", "wrong", &registry.address]);
     assert!(!ok && said.contains("incorrect username or password"), "{said}");
-    // As `login` of a registry without tokens to be kept leaves it.
+    // Store the credentials as `login` does for a registry without refresh tokens.
     let auth = STANDARD.encode("user:secret");
     node.file("docker/config.json", &json!({"auths": {&registry.address: {"auth": auth}}}).to_string());
     let (ok, said) = run(&["push", &name]);

@@ -1,4 +1,4 @@
-//! `compose pull|push|images`, and the pulls that `up` begins with.
+//! Tests for `compose pull`, `compose push`, `compose images`, and the pulls that `up` performs.
 
 use super::Registry;
 use crate::support::Node;
@@ -37,7 +37,7 @@ fn up_pulls_as_its_services_say() {
     assert!(row.contains(&registry.name("web")) && row.contains(" linux/"), "{images}");
     assert_eq!(node.ok(&["compose", "-f", file, "images", "-q"]).lines().count(), 1);
 
-    // Nothing is due now; `always` asks all the same.
+    // No pull is due now, but `--pull always` contacts the registry anyway.
     let said = String::from_utf8_lossy(&node.orca(&["up", "-d", "-f", file]).stderr).into_owned();
     assert!(!said.contains("Pulling"), "{said}");
     let said = String::from_utf8_lossy(&node.orca(&["up", "-d", "--pull", "always", "-f", file]).stderr).into_owned();

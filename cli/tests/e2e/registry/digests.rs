@@ -1,4 +1,4 @@
-//! `compose config --resolve-image-digests` and `--lock-image-digests`.
+//! Tests for `compose config --resolve-image-digests` and `--lock-image-digests`.
 
 use super::Registry;
 use crate::support::Node;

@@ -1,4 +1,4 @@
-//! Registries that misbehave, mirrors, and pulls beside other work.
+//! Tests for misbehaving registries, mirrors, and pulls that run concurrently with other operations.
 
 use std::sync::{Arc, Condvar, Mutex};
 
@@ -9,10 +9,10 @@ use super::orca_as;
 use super::server::{Cut, Response, Server};
 use crate::support::Node;
 
-/// What a bad registry makes of a good answer to a path.
+/// A function that corrupts the correct response for a request path.
 type Spoiler = Box<dyn Fn(Response, &str) -> Response + Send + Sync>;
 
-/// An image of one layer that is large enough to be cut.
+/// Returns an image with one layer that is large enough to truncate, and the layer's digest.
 fn one_layer() -> (Content, String) {
     let mut content = Content::default();
     let image = content.image("linux/amd64", &[&noise(300_000)], Compression::Gzip);
@@ -43,7 +43,7 @@ fn what_breaks_off_goes_on_where_it_was() {
             1 => response.cut(100_000, Cut::Close),
             2 => response.cut(50_000, Cut::Silence),
             3 => Response::new(500, "{}"),
-            // As servers do that know no ranges.
+            // Behave like a server that does not support ranges.
             4 => Response::new(200, content.blobs[&layer].clone()).cut(200_000, Cut::Close),
             _ => response,
         }
@@ -206,7 +206,7 @@ fn redirects_get_no_credentials_and_platforms_are_chosen() {
     assert!(!ok && said.contains("has no image for platform linux/amd64: it has linux/riscv64"), "{said}");
 }
 
-/// A gate that a test opens.
+/// A latch that blocks request handlers until the test opens it.
 #[derive(Clone, Default)]
 struct Gate(Arc<(Mutex<bool>, Condvar)>);
 
@@ -353,7 +353,7 @@ fn a_mirror_is_asked_first_and_passed_over_when_it_fails() {
     let pulled = node.ok(&["pull", "x:1"]);
     assert!(pulled.ends_with("Status: Downloaded newer image for x:1\ndocker.io/library/x:1\n"), "{pulled}");
     assert!(server.requests().iter().all(|request| request.path.starts_with("/sub/v2/library/x/")));
-    // The registry itself is out of reach here, and is what the error is about.
+    // The upstream registry is unreachable here, and the error names it rather than a mirror.
     let error = node.fails(1, &["pull", "x:2"]);
     assert!(error.contains("cannot reach registry-1.docker.io"), "{error}");
 }

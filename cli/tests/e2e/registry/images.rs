@@ -1,4 +1,4 @@
-//! Images made in the test, as a registry has them.
+//! In-memory registry content for tests.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,14 +11,14 @@ use super::server::{Request, Response};
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-/// Blobs, and manifests by tag and digest.
+/// Blobs by digest, and manifests by tag and digest.
 #[derive(Clone, Default)]
 pub struct Content {
     pub blobs: BTreeMap<String, Vec<u8>>,
     pub manifests: BTreeMap<String, (String, Vec<u8>)>,
 }
 
-/// How a layer is compressed.
+/// The compression format of a layer.
 #[derive(Clone, Copy)]
 pub enum Compression {
     Gzip,
@@ -26,7 +26,7 @@ pub enum Compression {
 }
 
 impl Content {
-    /// Adds an image of one file a layer; returns its manifest's descriptor.
+    /// Adds an image with one file per layer, and returns its manifest descriptor.
     pub fn image(&mut self, platform: &str, layers: &[&[u8]], compression: Compression) -> Value {
         let (mut diff_ids, mut descriptors) = (Vec::new(), Vec::new());
         for (index, content) in layers.iter().enumerate() {
@@ -49,7 +49,7 @@ impl Content {
         descriptor
     }
 
-    /// Adds a manifest or index under its digest.
+    /// Adds a manifest or index under its digest, and returns its descriptor.
     pub fn manifest(&mut self, media_type: &str, document: &Value) -> Value {
         let bytes = document.to_string().into_bytes();
         let digest = Digest::of(&bytes).to_string();
@@ -57,7 +57,7 @@ impl Content {
         json!({"mediaType": media_type, "digest": digest, "size": bytes.len()})
     }
 
-    /// Names a manifest.
+    /// Points `tag` at a manifest.
     pub fn tag(&mut self, tag: &str, descriptor: &Value) {
         let manifest = self.manifests[descriptor["digest"].as_str().unwrap()].clone();
         self.manifests.insert(tag.to_owned(), manifest);
@@ -70,7 +70,7 @@ impl Content {
         descriptor
     }
 
-    /// The digests of an image's layers.
+    /// Returns the digests of an image's layers.
     pub fn layers(&self, descriptor: &Value) -> Vec<String> {
         let (_, manifest) = &self.manifests[descriptor["digest"].as_str().unwrap()];
         let manifest: Value = serde_json::from_slice(manifest).unwrap();
@@ -78,7 +78,7 @@ impl Content {
         layers.map(|layer| layer["digest"].as_str().unwrap().to_owned()).collect()
     }
 
-    /// As a well-behaved registry answers.
+    /// Responds to a request as a well-behaved registry would.
     pub fn answer(&self, request: &Request) -> Response {
         let name = request.path.rsplit('/').next().unwrap();
         if request.path == "/v2/" {
@@ -99,7 +99,7 @@ impl Content {
     }
 }
 
-/// Bytes that hardly compress, always the same.
+/// Returns deterministic, nearly incompressible bytes.
 pub fn noise(length: usize) -> Vec<u8> {
     let mut state: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut next = || {

@@ -1,4 +1,4 @@
-//! Lists of manifests, and images that go from place to place, with skopeo as the judge.
+//! Tests for manifest lists and `image copy` between transports, verified with skopeo.
 
 use std::process::Output;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Registry;
 use crate::support::Node;
 
-/// `orca` on the host's own network.
+/// Runs `orca` in the node's network namespace.
 fn orca(node: &Node, args: &[&str]) -> Output {
     let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
     command.env("ORCA_HOST", node.address()).env("DOCKER_CONFIG", node.files().join("docker"));
@@ -30,7 +30,8 @@ fn raw(node: &Node, name: &str) -> String {
     node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")])
 }
 
-/// A list goes through directories and archives, and images through the node; skopeo reads what is written, and writes what is read.
+/// Copies a manifest list through OCI directories and archives, and images through the node. skopeo reads what Orca
+/// writes, and Orca reads what skopeo writes.
 fn goes_round(node: &Node, registry: &Registry, list: &str, digest: &str) {
     let at = |kind: &str, file: &str| format!("{kind}:{}", node.files().join(file).display());
     let copy = |more: &[&str], from: &str, to: &str| ok(node, &[&["image", "copy"], more, &[from, to]].concat());
@@ -42,12 +43,12 @@ fn goes_round(node: &Node, registry: &Registry, list: &str, digest: &str) {
     assert_eq!(copy(&[], &archive, &back), format!("{back}@{digest}\n"));
     assert_eq!((skopeo(&directory, "--raw"), raw(node, &back)), (raw(node, list), raw(node, list)));
 
-    // A node keeps all of it, too.
+    // A node also stores all platforms.
     copy(&[], list, "docker-daemon:all:1");
     let all = registry.name("all:1");
     assert_eq!(copy(&[], "docker-daemon:all:1", &all), format!("{all}@{digest}\n"));
 
-    // Others hold one platform.
+    // A `docker-archive` holds only one platform.
     let docker = at("docker-archive", "docker.tar:team/app:2");
     assert!(fails(node, &["image", "copy", "--all", list, &docker]).contains("one platform"));
     assert!(fails(node, &["image", "copy", "--platform", "linux/s390x", list, &docker]).contains("linux/s390x"));
@@ -96,11 +97,11 @@ fn lists_are_made_pushed_and_copied() {
     let verbose: Value = serde_json::from_str(&ok(&node, &["manifest", "inspect", "-v", &list])).unwrap();
     assert_eq!(verbose[1]["Descriptor"], shown["manifests"][1]);
     assert!(verbose[0]["OCIManifest"]["layers"].is_array(), "{verbose}");
-    // The platform's own image, though the list has another one too.
+    // A pull selects the native platform's image from the list.
     node.ok(&["pull", "-q", &list]);
     assert_eq!(node.ok(&["run", "--rm", &list, "ls", "/"]).matches("other").count(), 0);
 
-    // To another registry, with every platform, and again, when all is there.
+    // Copy all platforms to another registry, twice. The second time, everything already exists.
     let other = Registry::start(&node, "127.0.0.1:5001", "");
     let copy = other.name("mirror/app:2");
     let digest = pushed.lines().last().unwrap();

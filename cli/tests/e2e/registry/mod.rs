@@ -1,4 +1,5 @@
-//! Images from and to registries: Debian's docker-registry and a misbehaving one, on the test host's own network.
+//! Tests for pulling and pushing images, against Debian's docker-registry and a misbehaving registry in the test host's
+//! network namespace.
 
 mod auth;
 mod compose;
@@ -18,16 +19,17 @@ use std::process::{Child, Command, Stdio};
 
 use crate::support::Node;
 
-/// A real registry on the node's host, gone with this value.
+/// A `docker-registry` process on the node's host. It is killed on drop.
 pub struct Registry {
     process: Child,
-    /// `host:port`.
+    /// The listen address, as `host:port`.
     pub address: String,
     dir: PathBuf,
 }
 
 impl Registry {
-    /// Serves on `address`; `more` are lines of its configuration.
+    /// Starts a registry on `address`. `more` is extra configuration: the text before an optional `---` goes into the
+    /// `http` section, the rest to the top level.
     pub fn start(node: &Node, address: &str, more: &str) -> Self {
         let dir = node.files().join(format!("registry-{}", address.replace([':', '.'], "-")));
         std::fs::create_dir_all(&dir).unwrap();
@@ -49,19 +51,19 @@ impl Registry {
             .spawn()
             .unwrap();
         let registry = Self { process, address: address.to_owned(), dir };
-        // Any answer will do, also the refusal of a request without TLS.
+        // Any response counts, including the rejection of a request without TLS.
         let curl = ["-s", "--max-time", "5", "-o", "/dev/null", &format!("http://{address}/")];
         let ready = || node.host_command("curl").args(curl).status().unwrap().success();
         node.wait_for("the registry answers", ready);
         registry
     }
 
-    /// A name in this registry.
+    /// Returns the full reference for `rest` in this registry.
     pub fn name(&self, rest: &str) -> String {
         format!("{}/{rest}", self.address)
     }
 
-    /// What it wrote, for a failing test's message.
+    /// Returns the registry's log, for assertion messages.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
@@ -74,10 +76,10 @@ impl Drop for Registry {
     }
 }
 
-/// `orca` with a Docker configuration of the test's own.
+/// Returns an `orca` command that uses `config` as its Docker configuration directory.
 pub fn orca_as(node: &Node, config: &Path, args: &[&str]) -> Command {
     let mut command = node.orca_command(args);
-    // Credential helpers of the test's own come first.
+    // The test's credential helpers take precedence in `PATH`.
     let path = format!("{}:{}", node.files().join("bin").display(), std::env::var("PATH").unwrap_or_default());
     command.env("DOCKER_CONFIG", config).env("PATH", path);
     command

@@ -1,4 +1,4 @@
-//! Registries that are reached through a proxy only.
+//! Tests for registries that are reachable only through an HTTP proxy.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,8 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use super::Registry;
 use crate::support::Node;
 
-/// A proxy on the node's host, the only one who knows where the registries are. First lines and credentials are kept.
+/// Starts a proxy on the node's host that is the only route to the registries. It records each request line with its
+/// proxy credentials.
 fn proxy(node: &Node) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let address = listener.local_addr().unwrap();
@@ -41,7 +42,7 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
     if first.starts_with("CONNECT ") {
         client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").unwrap();
     } else {
-        // A server takes a request with a whole URL too.
+        // Origin servers also accept an absolute URL in the request line.
         upstream.write_all(head.as_bytes()).unwrap();
     }
     let (mut from, mut back) = (upstream.try_clone().unwrap(), client);
@@ -56,7 +57,7 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
 #[test]
 fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
     let mut node = Node::prepare(&["--insecure-registry", "plain.test:5001"]);
-    // Names that nobody can look up: only the proxy leads there.
+    // The registry names do not resolve, so only the proxy can reach them.
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
@@ -89,7 +90,7 @@ fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
         lines.iter().filter(|line| line.contains(word)).cloned().collect::<Vec<_>>().join("\n")
     };
     let (plain, secure) = (told("http://plain.test"), told("secure.test"));
-    // Basic ann:word (RFC 7617).
+    // Basic authentication for `ann:word` (RFC 7617).
     let by_ann = "by proxy-authorization: Basic YW5uOndvcmQ=".to_lowercase();
     assert!(plain.contains("http://plain.test:5001/v2/") && plain.to_lowercase().contains(&by_ann), "{plain}");
     assert!(

@@ -1,4 +1,4 @@
-//! `compose publish` to a real registry, and applications from there.
+//! Tests for `compose publish` to a real registry, and for running applications from `oci://` references.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::Registry;
 use crate::support::Node;
 
-/// `orca compose` on the host's own network, in `files/DIR`, with a cache of the test's own.
+/// Runs `orca compose` in the node's network namespace, in `files/DIR`, with a test-local cache.
 fn compose(node: &Node, dir: &str, args: &[&str]) -> Output {
     let mut command: Command = node.host_command(env!("CARGO_BIN_EXE_orca"));
     command.env("ORCA_HOST", node.address()).arg("compose").args(args).stdin(std::process::Stdio::null());
@@ -71,7 +71,7 @@ fn an_application_is_published_and_brought_up_elsewhere() {
     assert_eq!(layers[1]["annotations"]["com.docker.compose.file"], "more.yml");
     assert_eq!(layers[2]["annotations"]["com.docker.compose.extends"], "true");
 
-    // With its images, which are copied from where they are.
+    // With `--app`, the application's images are copied from their repositories too.
     node.ok(&["tag", "busybox", &registry.name("base:1")]);
     node.ok(&["push", &registry.name("base:1")]);
     node.file("whole/compose.yml", &format!("services: {{a: {{image: '{}'}}}}", registry.name("base:1")));
@@ -82,7 +82,7 @@ fn an_application_is_published_and_brought_up_elsewhere() {
     let url = format!("http://{}/v2/team/whole/blobs/{layer}", registry.address);
     node.in_host(&["curl", "-fsSo", "/dev/null", &url]);
 
-    // By tag, by digest from the cache, and included.
+    // Load the application by tag, through `include`, and by digest from the cache.
     let remote = format!("oci://{name}");
     let whole = ok(&node, "elsewhere", &["-f", &remote, "config"]);
     assert!(
@@ -131,7 +131,7 @@ fn what_must_not_go_or_come_is_refused() {
     let said = error(publish("services: {a: {build: .}}", &["-y"]));
     assert!(said.contains("services a have a build section and no image"), "{said}");
 
-    // Older registries, and a directory that only the author has.
+    // OCI 1.0 for older registries, and a bind mount of a directory that only the author has.
     let output = publish(bind, &["-y", "--oci-version", "1.0"]);
     assert!(output.status.success(), "{}", error(output));
     assert_eq!(raw(&node, &name)["config"]["mediaType"], "application/vnd.docker.compose.config.empty.v1+json");

@@ -1,6 +1,7 @@
-//! A push waits for a busy registry, and an upload whose connection breaks goes on where the registry has got to, if that
-//! can say. (Debian's docker-registry can't: to it an upload of which bytes have arrived that it has not confirmed is
-//! invalid; there it begins again.)
+//! Tests that a push retries a busy registry, and resumes a broken upload at the offset that the registry reports.
+//!
+//! Debian's docker-registry cannot report one. It treats an upload with unconfirmed bytes as invalid, so the push
+//! restarts there.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -8,20 +9,20 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::Node;
 
-/// Bytes of the layer, and how many of them arrive before the connection breaks.
+/// Size of the layer in bytes, and the number of bytes that arrive before the connection breaks.
 const LAYER: usize = 4 << 20;
 const BREAK: usize = 3 << 20;
 const UPLOADS: &str = "/v2/noise/blobs/uploads/";
 
-/// What has happened at the registry.
+/// The fake registry's record of the push.
 #[derive(Default)]
 struct State {
-    /// The layer so far.
+    /// The layer bytes received so far.
     layer: Vec<u8>,
-    /// Requests that concern uploads: method and range.
+    /// The method and range of each upload request.
     asked: Vec<String>,
     problem: Option<String>,
-    /// It was asked to take an upload, and was busy.
+    /// Whether the first upload request has already been rejected with 429.
     was_busy: bool,
 }
 
@@ -49,7 +50,8 @@ fn head(reader: &mut BufReader<TcpStream>) -> Option<Head> {
     }
 }
 
-/// A registry by the distribution specification that takes anything, and breaks the first upload of the layer.
+/// Starts a registry that follows the distribution specification, accepts anything, and breaks the first upload of the
+/// layer.
 fn registry(node: &Node) -> (SocketAddr, Arc<Mutex<State>>) {
     let listener = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let address = listener.local_addr().unwrap();
@@ -64,10 +66,11 @@ fn registry(node: &Node) -> (SocketAddr, Arc<Mutex<State>>) {
     (address, state)
 }
 
-/// One request; `None` ends the connection. One at a time has a body, so that nothing is left in the reader.
+/// Serves one request. Returns `None` to close the connection. Requests are not pipelined, so no data is left in the
+/// buffered reader.
 fn serve(stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
     let mut first = [0];
-    // A TLS handshake, which it doesn't know.
+    // Close the connection on a TLS handshake, which this server does not support.
     if stream.peek(&mut first).ok()? == 0 || first == [0x16] {
         let _ = stream.shutdown(std::net::Shutdown::Both);
         return None;
@@ -119,7 +122,7 @@ fn serve(stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
 fn an_upload_goes_on_where_it_broke() {
     let node = Node::start().with_busybox();
     let (address, state) = registry(&node);
-    // Nothing that compresses.
+    // Use incompressible data.
     let script = format!("mkdir -p r && head -c {LAYER} /dev/urandom > r/noise && tar -C r -cf noise.tar . && rm -r r");
     let status = std::process::Command::new("sh").args(["-c", &script]).current_dir(node.files()).status().unwrap();
     assert!(status.success());

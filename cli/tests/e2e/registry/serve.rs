@@ -1,10 +1,10 @@
-//! `orca registry serve`, with skopeo and buildah as peers.
+//! Tests for `orca registry serve`, with skopeo and buildah as clients.
 
 use std::process::{Child, Stdio};
 
 use crate::support::Node;
 
-/// A registry of Orca's own on a node's host, gone with this value.
+/// An `orca registry serve` process on the node's host. It is killed on drop.
 struct Served(Child);
 
 impl Served {
@@ -47,7 +47,7 @@ fn other_tools_push_and_pull() {
     }
     let tags = node.in_host(&["skopeo", "list-tags", "--tls-verify=false", &docker("other/box")]);
     assert!(tags.contains("\"2\"") && tags.contains("\"3\""), "{tags}");
-    // buildah, with a store of its own.
+    // Run buildah with a separate store.
     let store = node.files().join("buildah");
     let own = |part: &str| store.join(part).display().to_string();
     let buildah = |args: &[&str]| {
@@ -59,7 +59,7 @@ fn other_tools_push_and_pull() {
     buildah(&["pull", "-q", "--tls-verify=false", &name("team/box:1")]);
     buildah(&["tag", &name("team/box:1"), &name("built/box:4")]);
     buildah(&["push", "-q", "--tls-verify=false", &name("built/box:4")]);
-    // It outlives a crash.
+    // The registry's content survives a crash.
     drop(served);
     let _served = Served::start(&node, ADDRESS, &[]);
     node.ok(&["pull", "-q", &name("built/box:4")]);
@@ -99,7 +99,7 @@ fn only_users_get_in_over_tls() {
         node.in_host(&args.concat())
     };
     assert_eq!((status(&[]), status(&["-u", "ana:secret"])), ("401".to_owned(), "200".to_owned()));
-    // Others may pull where they are to, by a token that skopeo asks for as nobody.
+    // With `--public`, anonymous clients can pull but not push. skopeo requests an anonymous token.
     drop(served);
     let _served = Served::start(&node, ADDRESS, &[&flags[..], &[users.to_str().unwrap(), "--public"]].concat());
     node.in_host(&["skopeo", "inspect", "--cert-dir", &certs, &to]);
@@ -113,7 +113,7 @@ fn steps_are_taken_over_and_images_looked_at_where_they_are() {
     let _served = Served::start(&node, ADDRESS, &[]);
     let file = "FROM busybox AS made\nRUN echo working; echo made > /made\nFROM busybox\nCOPY --from=made /made /\nRUN echo last > /last\nLABEL a=b\n";
     node.file("ctx/Dockerfile", file);
-    // The client asks the registry for what others have made, so it is on the host that reaches it.
+    // The client fetches the remote cache, so it must run in the network namespace that reaches the registry.
     let orca = |args: &[&str]| {
         let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
         let output = command.env("ORCA_HOST", node.address()).current_dir(node.files()).args(args).output().unwrap();
@@ -126,7 +126,7 @@ fn steps_are_taken_over_and_images_looked_at_where_they_are() {
         node.ok(&["rmi", "-f", "app"]);
         node.ok(&["builder", "prune", "-af"]);
     };
-    // What the step prints, not the step.
+    // Match the step's output, not the line that shows its command.
     let works = |told: &str| told.lines().any(|line| line.ends_with(" working"));
     let registry = format!("type=registry,ref={ADDRESS}/cache/app:max,mode=max");
     assert!(works(&build(&["--cache-to", &registry, "--cache-to", "type=local,dest=kept,mode=max"])));
@@ -141,7 +141,7 @@ fn steps_are_taken_over_and_images_looked_at_where_they_are() {
         assert!(!works(&told) && told.matches("CACHED").count() >= 5, "{from}: {told}");
         assert_eq!(node.ok(&["run", "--rm", "app", "cat", "/made", "/last"]), "made\nlast\n");
     }
-    // An image has its own steps with it, and not those of other stages.
+    // An image's inline cache covers its own steps, but not those of other stages.
     forget();
     let told = build(&["--cache-from", &format!("{ADDRESS}/none"), "--cache-from", &format!("{ADDRESS}/team/app:1")]);
     assert!(works(&told) && told.contains("none is not used") && told.contains("CACHED"), "{told}");

@@ -1,4 +1,4 @@
-//! A small HTTP server of the test's own, on the node's host: it does exactly what a test tells it to.
+//! A small scriptable HTTP server that runs on the node's host.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::Node;
 
-/// What a client asked.
+/// A received HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: String,
-    /// With the query.
+    /// The request path, including the query string.
     pub path: String,
     headers: Vec<(String, String)>,
     pub body: Vec<u8>,
@@ -21,22 +21,22 @@ impl Request {
         self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
-    /// The first byte of a `Range`.
+    /// Returns the start offset of the `Range` header.
     pub fn range(&self) -> Option<usize> {
         self.header("range")?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
     }
 }
 
-/// What it is told.
+/// An HTTP response to send.
 pub struct Response {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
-    /// Only so many bytes of the body are sent; then the connection ends, or goes silent.
+    /// If set, only this many bytes of the body are sent, and then the connection closes or stalls.
     pub cut: Option<(usize, Cut)>,
 }
 
-/// How an answer ends too early.
+/// The behavior of the connection after a truncated response body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
     Close,
@@ -59,7 +59,7 @@ impl Response {
     }
 }
 
-/// The server; it ends with the test's process, and its requests are kept.
+/// A running server that records its requests. It runs until the test process exits.
 #[derive(Clone)]
 pub struct Server {
     pub address: SocketAddr,
@@ -67,12 +67,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers with what `answer` says.
+    /// Starts a server on a free loopback port that responds with the result of `answer`.
     pub fn start(node: &Node, answer: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
         Self::start_at(node, "127.0.0.1:0", answer)
     }
 
-    /// The same, at a port that others know already.
+    /// Like [`start`](Self::start), but listens on a given address.
     pub fn start_at(node: &Node, address: &str, answer: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
         let bind = || Ok(TcpListener::bind(address).unwrap());
         let listener = net::netlink::netns::within(&node.host(), bind).unwrap();
@@ -88,19 +88,19 @@ impl Server {
         Self { address, requests }
     }
 
-    /// Every request so far.
+    /// Returns all requests received so far.
     pub fn requests(&self) -> Vec<Request> {
         self.requests.lock().unwrap().clone()
     }
 
-    /// How many requests there were of this kind.
+    /// Returns the number of requests with this method whose path contains `part`.
     pub fn count(&self, method: &str, part: &str) -> usize {
         self.requests().iter().filter(|request| request.method == method && request.path.contains(part)).count()
     }
 }
 
 fn serve(stream: TcpStream, kept: &Mutex<Vec<Request>>, answer: &dyn Fn(&Request) -> Response) {
-    // A TLS handshake, which it doesn't know.
+    // Close the connection on a TLS handshake, which this server does not support.
     if first_byte(&stream) == Some(0x16) {
         return;
     }
@@ -126,7 +126,7 @@ fn serve(stream: TcpStream, kept: &Mutex<Vec<Request>>, answer: &dyn Fn(&Request
             None => {}
             Some((_, Cut::Close)) => return,
             Some((_, Cut::Silence)) => {
-                // Until the client gives up.
+                // Block until the client closes the connection.
                 let _ = reader.read(&mut [0]);
                 return;
             }

@@ -1,4 +1,4 @@
-//! Pull and push against a real registry, with skopeo as the judge.
+//! Tests for pull and push against a real registry, verified with skopeo.
 
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ fn what_is_pushed_is_pulled_by_others_and_back() {
     assert_eq!(inspect(&node, &name)["RepoDigests"][0], format!("{}@{digest}", registry.name("team/box")));
     assert!(node.ok(&["push", &name]).contains(": Layer already exists\n"));
 
-    // Another repository of the registry takes the layer over.
+    // A push to another repository of the same registry mounts the existing layer.
     let other = registry.name("other/box:1");
     node.ok(&["tag", "busybox", &other]);
     let mounted = node.ok(&["push", &other]);
@@ -47,7 +47,7 @@ fn what_is_pushed_is_pulled_by_others_and_back() {
     assert_eq!(inspect(&node, &name)["Id"], id);
     assert_eq!(node.ok(&["run", "--rm", &name, "echo", "hi"]), "hi\n");
 
-    // And what skopeo pushes, as Docker's schema 2 with gzip, is pulled.
+    // An image that skopeo pushes as Docker schema 2 with gzip can be pulled.
     let theirs = registry.name("theirs/box:2");
     let (to, form) = (format!("docker://{theirs}"), ["--format", "v2s2"]);
     node.in_host(&["skopeo", "copy", "-q", "--dest-tls-verify=false", form[0], form[1], &copy, &to]);

@@ -13,8 +13,8 @@ use crate::support::Node;
 
 const CANARY: &str = "CONTENT-OF-THE-HOST";
 
-/// Builds `dockerfile` with the context `ctx` and the home directory `home`. Returns the progress output, as an error if
-/// the build failed.
+/// Builds `dockerfile` with the context `ctx` and the home directory `home`. Returns the progress output, as an error
+/// if the build failed.
 fn build(node: &Node, dockerfile: &str, args: &[&str]) -> Result<String, String> {
     node.file("ctx/Dockerfile", dockerfile);
     let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
@@ -31,7 +31,7 @@ fn assert_rejected(node: &Node, dockerfile: &str, reason: &str) {
     assert!(progress.contains(reason), "{dockerfile}\n{progress}");
 }
 
-/// A directory of the host with an empty file, which a careless clean-up of mount stubs would delete, and a secret.
+/// A host directory that contains a secret and an empty file, which a careless cleanup of mount stubs would delete.
 struct Host(PathBuf);
 
 impl Host {
@@ -49,13 +49,14 @@ impl Host {
     }
 }
 
-/// BuildKit CVE-2024-23651 and CVE-2024-23652, Buildah CVE-2024-1753, CVE-2024-9675, CVE-2024-9407 and CVE-2024-11218.
+/// Covers BuildKit CVE-2024-23651 and CVE-2024-23652, and Buildah CVE-2024-1753, CVE-2024-9675, CVE-2024-9407 and
+/// CVE-2024-11218.
 #[test]
 fn run_mounts_cannot_reach_the_host() {
     let node = Node::start();
     let host = Host::new(&node);
     let dir = host.0.display();
-    // If the matches of `[abc]` were merged into one layer, `c` would write through the symlink that `b` brings.
+    // If the matches of `[abc]` were merged into one layer, `c` would write through the symlink in `b`.
     let entries = [
         Entry::symlink("out", &host.0),
         Entry::file("merge/a", "inside"),
@@ -86,7 +87,7 @@ fn run_mounts_cannot_reach_the_host() {
     host.assert_untouched();
 }
 
-/// moby GHSA-vp35-85q5-9f25, Podman CVE-2026-55686, BuildKit CVE-2024-23653, moby CVE-2024-24557.
+/// Covers moby GHSA-vp35-85q5-9f25, Podman CVE-2026-55686, BuildKit CVE-2024-23653 and moby CVE-2024-24557.
 #[test]
 fn instructions_and_triggers_stay_inside_the_image() {
     let node = Node::start();
@@ -123,13 +124,13 @@ fn instructions_and_triggers_stay_inside_the_image() {
     build(&node, "FROM trigger:1\n", &["--allow", "network.host"]).unwrap();
     assert_rejected(&node, "FROM trigger:1\n", "network.host is not allowed");
 
-    // A cached step brings its layer, but no configuration of the build that produced it.
+    // A cache hit reuses the step's layer, but not the configuration of the build that produced it.
     build(&node, "FROM scratch\nHEALTHCHECK CMD poison\nONBUILD RUN poison\nCOPY planted /\n", &[]).unwrap();
     assert!(build(&node, "FROM scratch\nCOPY planted /\n", &["-t", "clean"]).unwrap().contains("CACHED"));
     assert!(!node.ok(&["image", "inspect", "clean"]).contains("poison"));
 }
 
-/// BuildKit CVE-2026-33748 and CVE-2023-26054, Buildah CVE-2026-44517, moby CVE-2019-13139.
+/// Covers BuildKit CVE-2026-33748 and CVE-2023-26054, Buildah CVE-2026-44517 and moby CVE-2019-13139.
 #[test]
 fn git_sources_get_no_host_files_or_credentials() {
     let served = Served::start();

@@ -1,4 +1,4 @@
-//! Directory trees that are deeper than any stack.
+//! Tests with directory trees deep enough to overflow the stack of a recursive traversal.
 
 use std::path::Path;
 

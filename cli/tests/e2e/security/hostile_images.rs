@@ -51,7 +51,7 @@ struct Case {
     exec_directory: String,
 }
 
-/// Paths that lead to the host if they are resolved in the wrong root or with a host descriptor open.
+/// Generates paths that escape to the host if they are resolved in the wrong root or with a host descriptor open.
 fn hostile_path(canary: &str) -> BoxedStrategy<String> {
     let up = format!("../../../../../../../../../../../..{canary}");
     let on_host = vec![canary.to_owned(), format!("{canary}/ptmx"), format!("{canary}/new"), up.clone()];
@@ -70,7 +70,7 @@ fn case(canary: &str) -> impl Strategy<Value = Case> + use<> {
         1 => Just(Kind::Directory),
     ];
     let files = btree_map(select([&TOP_LEVEL[..], &NESTED[..]].concat()), kind, 1..6);
-    // Left to chance, a short run would rarely contain the known attacks.
+    // Add the known attacks explicitly, because a short random run would rarely generate them.
     let link = proptest::option::weighted(0.6, select(vec!["dev", "dev", "proc", "sys", "etc"]));
     let target = canary.to_owned();
     let files = (files, link).prop_map(move |(mut files, link)| {
@@ -107,7 +107,8 @@ fn entries(case: &Case, canary: &str) -> Vec<Entry> {
     entries
 }
 
-/// Names, sizes and change times, which every write, chmod, chown and new entry updates.
+/// Returns the name, size and change time of the canary directory and its entries. Every write, chmod, chown and new
+/// entry changes the result.
 fn fingerprint(canary: &Path) -> BTreeMap<String, (u64, i64, i64)> {
     let paths = std::fs::read_dir(canary).unwrap().map(|entry| entry.unwrap().path()).chain([canary.to_owned()]);
     let status =
@@ -159,7 +160,7 @@ fn generated_images_cannot_touch_the_host() {
             });
             output += &attempt(&node, &["logs", "box"]).1;
             output += &attempt(&node, &["exec", "-u", "0", "-w", &case.exec_directory, "box", "sh", "-c", &attack]).1;
-            // The writable layer and the volumes now have what the container left there.
+            // Restart with the writable layer and the volumes as the container left them.
             output += &attempt(&node, &["restart", "-t", "0", "box"]).1;
         }
         attempt(&node, &["rm", "-f", "-v", "box"]);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::crafted::{Entry, archive, load};
 use crate::support::Node;
 
-/// containerd CVE-2022-23648, moby CVE-2026-41567, CVE-2026-41568 and CVE-2026-42306.
+/// Covers containerd CVE-2022-23648, and moby CVE-2026-41567, CVE-2026-41568 and CVE-2026-42306.
 #[test]
 fn volume_copy_up_and_cp_resolve_paths_inside_the_image() {
     let node = Node::start();
@@ -26,7 +26,8 @@ fn volume_copy_up_and_cp_resolve_paths_inside_the_image() {
     assert!(volumes.iter().any(|volume| volume.join("own").exists()), "{volumes:?}");
     assert!(!volumes.iter().any(|volume| volume.join("secret").exists()));
 
-    // `cp` mounts the volumes of the stopped container through the symlink, and decompresses without its programs.
+    // `cp` mounts the stopped container's volumes through the symlink, and decompresses without running the container's
+    // binaries.
     node.file("payload", "payload");
     assert!(
         Command::new("tar").args(["czf", "in.tgz", "payload"]).current_dir(node.files()).status().unwrap().success()
@@ -39,7 +40,7 @@ fn volume_copy_up_and_cp_resolve_paths_inside_the_image() {
     assert_eq!(fs::read_dir(&host).unwrap().count(), 1);
 }
 
-/// containerd CVE-2022-31030 and CVE-2021-21334.
+/// Covers containerd CVE-2022-31030 and CVE-2021-21334.
 #[test]
 fn hostile_configuration_is_rejected_or_bounded() {
     let node = Node::start();

@@ -1,4 +1,5 @@
-//! Only managers and registries decide what an image tag means, and a worker cannot block a download (ADR 18, 36).
+//! Only managers and registries decide which image a tag resolves to, and a worker cannot block a download (ADR 18,
+//! 36).
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -119,7 +120,7 @@ fn worker_cannot_decide_what_a_tag_means() {
         cluster.wait_for("the image is pushed", || manager.orca(&["push", "-q", name]).status.success());
         manager.ok(&["rmi", name]);
     }
-    // Nothing listens at port 9, so only nodes can have these names.
+    // Nothing listens on port 9, so these images can only come from nodes.
     let (shared, built) = ("127.0.0.1:9/shared:1", "127.0.0.1:9/built:1");
     load(other_manager, dir, shared, "manager");
     let id = load(worker, dir, built, "worker");
@@ -145,7 +146,7 @@ fn worker_cannot_decide_what_a_tag_means() {
     assert!(requests.iter().any(|line| line.starts_with("GET /v2/late/manifests/")), "{requests:?}");
     assert!(requests.iter().all(|line| line.contains("/sha256:")), "a worker is asked by digest only: {requests:?}");
 
-    // A worker's certificate at a manager's address.
+    // An impostor presents a worker's certificate at a manager's address.
     cluster.stop_daemon(2);
     let (impostor, manager) = (HostileNode::start(cluster.host(2), cluster.host(3)), cluster.host(1));
     assert!(manager.fails(&["pull", "registry.orca/app:1"]).contains("no manager knows it"));
@@ -172,7 +173,7 @@ fn only_an_explicit_copy_makes_a_workers_image_available(cluster: &Cluster, dir:
         let error = manager.fails(&command);
         assert!(error.contains(&format!("orca image copy node:NODE/{image} {target}")), "{error}");
     }
-    // A name takes precedence over an id prefix, so the worker answers this id with another image.
+    // A name takes precedence over an ID prefix, so the worker returns another image for this ID.
     let (short_id, decoy) = (&id["sha256:".len()..][..12], "decoy:1");
     load(cluster.host(3), dir, decoy, "decoy");
     cluster.host(3).ok(&["tag", decoy, short_id]);

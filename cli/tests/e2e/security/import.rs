@@ -56,7 +56,7 @@ fn an_import_waits_for_approval_of_its_exact_content() {
     let shown = manager.ok(&["swarm", "import", "approve", "--yes", &second]);
     assert!(shown.contains("Secrets:\n  key\n") && !shown.contains("canary"), "{shown}");
 
-    // An approval is in the log, so it survives the leader.
+    // An approval is stored in the Raft log, so it survives a leader restart.
     cluster.kill_daemon(1);
     cluster.start_daemon(1);
     let (manager, joiner) = (cluster.host(1), cluster.host(2));
@@ -68,7 +68,7 @@ fn an_import_waits_for_approval_of_its_exact_content() {
     assert!(manager.fails(&["swarm", "import", "approve", "--yes", &second]).contains("no pending import"));
     assert!(manager.ok(&["system", "audit"]).contains(&second));
 
-    // Every client gets the same answer to an absurd replica count.
+    // Every command rejects an absurd replica count with the same error.
     manager.ok(&["service", "create", "-d", "--name", "idle", "--replicas", "0", "busybox"]);
     let huge = "services: {web: {image: busybox, deploy: {replicas: 4294967295}}}";
     for args in [

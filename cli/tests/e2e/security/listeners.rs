@@ -12,7 +12,7 @@ use crate::cluster::{node_ls, start};
 use crate::hosts::PATIENCE;
 use crate::support::Node;
 
-/// A child process that is killed with this value.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -73,7 +73,7 @@ fn nodes_join_during_floods_from_their_own_address() {
     cluster.wait_for("the worker is still ready", || node_ls(cluster.host(1)) == ready);
 }
 
-/// Opens 500 connections from one address at once. Each must get its request answered without a retry.
+/// Opens 500 concurrent connections from one address. Each request must get a response without a retry.
 async fn connect_at_once(token: &str, manager: std::net::SocketAddr) {
     let token: model::JoinToken = token.trim().parse().unwrap();
     let config = Arc::new(api::tls::stranger(token.digest).unwrap());

@@ -32,7 +32,7 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// moby CVE-2021-41091 and CVE-2021-21284, containerd CVE-2021-41103 and CVE-2024-25621.
+/// Covers moby CVE-2021-41091 and CVE-2021-21284, and containerd CVE-2021-41103 and CVE-2024-25621.
 #[test]
 fn state_is_private_and_open_directories_are_corrected_at_start() {
     let mut node = Node::prepare(&[]);

@@ -32,7 +32,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// Runs a command that must stop at the question, and returns what it printed.
+/// Runs a command that must fail at the confirmation prompt, and returns its output.
 fn refused(served: &Served, args: &str) -> String {
     let output = orca(served, args).output().unwrap();
     let said = text(&output);
@@ -85,7 +85,7 @@ fn remote_files_are_confirmed_before_anything_runs() {
         let said = refused(&served, &format!("compose -p app -f {} {verb}", url("provider.yaml")));
         assert!(said.contains("provider: runs sh on this machine"), "{said}");
     }
-    // Loading alone would send the variable to a server.
+    // Merely loading this file would send the variable to a server.
     let leak = format!("compose -f {} config", url("leak.yaml"));
     assert!(refused(&served, &leak).contains("contains these variables: CLOUD_TOKEN"));
     let trusted = orca(&served, &leak).env("ORCA_TRUST_REMOTE_COMPOSE", "1").output().unwrap();
@@ -97,7 +97,7 @@ fn remote_files_are_confirmed_before_anything_runs() {
     assert!(answered(&served, &format!("{run} app"), "y\n").contains("took-canary"));
     assert!(text(&orca(&served, &format!("{run} -y app")).output().unwrap()).contains("took-canary"));
 
-    // Inspecting a file, and running one that wants nothing, need no confirmation.
+    // No confirmation is needed to inspect a file, or to run one that requests no variables, files or privileges.
     served.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
     served.ok(&["compose", "-p", "part", "-f", &url("part.yaml"), "up", "-d"]);
 }

@@ -1,4 +1,4 @@
-//! Nothing in an image or a volume redirects a mount or a write of the runtime.
+//! Nothing in an image or a volume can redirect the runtime's mounts or writes.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use crate::support::Node;
 
 const RUNTIMES: [&str; 2] = ["--runtime=orca", "--runtime=runc"];
 
-/// CVE-2026-41579, CVE-2025-54867, CVE-2023-28642.
+/// Covers CVE-2026-41579, CVE-2025-54867 and CVE-2023-28642.
 #[test]
 fn init_layer_covers_the_image() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
@@ -30,7 +30,8 @@ fn init_layer_covers_the_image() {
     }
     assert_eq!((fs::read_dir(canary).unwrap().count(), fs::read_to_string(&file).unwrap().as_str()), (1, "mine"));
 
-    // It has Docker's files, keeps the attributes of the image's directories, and is in no result.
+    // The init layer has the same files as Docker's, keeps the attributes of the image's directories, and never appears
+    // in a build, diff or commit.
     node.file("context/Dockerfile", "FROM busybox\nRUN test ! -e /.dockerenv && chown 5:6 /etc && chmod 775 /etc\n");
     node.ok(&["build", "-t", "built:1", "context"]);
     let script = "test -f /.dockerenv && readlink /etc/mtab && stat -c '%a %u:%g' /etc";
@@ -42,7 +43,7 @@ fn init_layer_covers_the_image() {
     assert_eq!(listed, "/image:\nbin\netc\nroot\ntmp\nvar\n\n/image/etc:\ngroup\npasswd\n");
 }
 
-/// CVE-2019-16884, CVE-2019-19921, CVE-2023-27561, CVE-2025-31133, CVE-2025-52565, CVE-2025-62161.
+/// Covers CVE-2019-16884, CVE-2019-19921, CVE-2023-27561, CVE-2025-31133, CVE-2025-52565 and CVE-2025-62161.
 #[test]
 fn mount_targets_are_resolved_and_validated() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]);

@@ -1,4 +1,4 @@
-//! The working directory, the command and the standard streams of a container do not lead to the host.
+//! A container's working directory, command and standard streams cannot be used to reach the host.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -10,18 +10,18 @@ use crate::support::Node;
 const CLOSED: &str = "No such file or directory";
 const OUTSIDE: &str = "outside the container's root file system";
 
-/// Asserts that `orca ARGS` exits with `code` and says `expected`.
+/// Asserts that `orca ARGS` exits with `code` and prints `expected` on stderr.
 #[track_caller]
 pub fn rejected(node: &Node, code: i32, args: &[&str], expected: &str) {
     let error = node.fails(code, args);
     assert!(error.contains(expected), "{args:?}: {error}");
 }
 
-/// CVE-2024-21626.
+/// Covers CVE-2024-21626.
 #[test]
 fn working_directory_and_command_cannot_reach_the_host() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]);
-    // A static program that exists on the host only.
+    // A static binary that exists only on the host.
     let up = format!("../../../../../../../../../../../..{}", env!("CARGO_BIN_EXE_orca"));
     let fds = 3..=12;
     let mut entries = vec![Entry::symlink("link", "/proc/self/fd/3"), Entry::directory("private")];
@@ -30,7 +30,7 @@ fn working_directory_and_command_cannot_reach_the_host() {
     load(&node, "links:1", &json!({}), &entries);
     node.ok(&["run", "-d", "--name", "box", "links:1", "sleep", "1000"]);
 
-    // Only the report pipe and libcontainer's sockets are open, and they are not directories.
+    // Only the shim's error pipe and libcontainer's sockets are open, and they are not directories.
     let not_a_directory = |code, args: &[&str]| {
         let error = node.fails(code, args);
         assert!(error.contains(CLOSED) || error.contains("Not a directory"), "{args:?}: {error}");
@@ -54,13 +54,14 @@ fn working_directory_and_command_cannot_reach_the_host() {
     let output = String::from_utf8_lossy(&[build.stdout, build.stderr].concat()).into_owned();
     assert!(!build.status.success() && output.contains("cannot enter working directory"), "{output}");
 
-    // With the host's PID namespace, other processes' links remain. Only the check of the result stops these.
+    // In the host's PID namespace, the `/proc` links of other processes stay usable. Only the check of the resulting
+    // directory rejects them.
     let of_test = format!("/proc/{}/root", std::process::id());
     rejected(&node, 126, &["run", "--rm", "--pid=host", "-w", &of_test, "links:1", "true"], OUTSIDE);
     node.ok(&["run", "-d", "--name", "shared", "--pid=host", "links:1", "sleep", "1000"]);
     rejected(&node, 126, &["exec", "-w", &of_test, "shared", "true"], OUTSIDE);
 
-    // These work on Docker.
+    // These cases work in Docker, so they must keep working.
     assert_eq!(node.ok(&["run", "--rm", "-w", "/proc/self/cwd", "links:1", "pwd", "-P"]), "/\n");
     assert_eq!(node.ok(&["run", "--rm", "--runtime=runc", "-w", "/new/dir", "links:1", "pwd"]), "/new/dir\n");
     node.ok(&["exec", "box", "chmod", "700", "/private"]);

@@ -1,4 +1,4 @@
-//! An image's passwd and group files cannot change who a numeric user is, or block the runtime.
+//! An image's passwd and group files cannot change the identity of a numeric user, or block the runtime.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::support::Node;
 
 const RANGE: &str = "must be in range 0-2147483647";
 
-/// CVE-2024-40635, CVE-2023-25173, CVE-2022-36109.
+/// Covers CVE-2024-40635, CVE-2023-25173 and CVE-2022-36109.
 #[test]
 fn run_exec_and_health_checks_agree_on_the_user() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]);
@@ -39,7 +39,7 @@ fn run_exec_and_health_checks_agree_on_the_user() {
     let run = ["run", "--rm", "--runtime=runc", "--group-add", "1002", "users:1", "true"];
     rejected(&node, 125, &run, "a group of this name with another id");
 
-    // As in Docker, a configured HOME holds for every user.
+    // As in Docker, a configured `HOME` applies to every user.
     node.ok(&["run", "-d", "--name", "home", "-e", "HOME=/set", "users:1", "sleep", "1000"]);
     assert_eq!(ask(&["exec", "-u", "app", "home"]), "7 8 / 8 44 / /set\n");
 

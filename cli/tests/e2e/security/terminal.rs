@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::crafted::{self, Entry};
 use crate::support::Node;
 
-/// OSC, BEL, a C1 CSI, a carriage return and a right-to-left override after a marker.
+/// The marker `evil`, followed by OSC, BEL, a C1 CSI, a carriage return and a right-to-left override.
 const HOSTILE: &str = "evil\x1b]0;t\x07\u{9b}2J\rx\u{202e}";
 
 /// Asserts that the command printed the marker of the hostile text, and none of its control characters.

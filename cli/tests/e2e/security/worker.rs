@@ -19,7 +19,7 @@ use crate::cluster_identity::state;
 use crate::cluster_managers::identity;
 use crate::hosts::{Cluster, Host, PATIENCE};
 
-/// The id that a host currently uses. `.Swarm.NodeID` is empty outside a cluster.
+/// Returns the node ID that a host currently uses. `.Swarm.NodeID` is empty outside a cluster.
 fn node_id(host: &Host) -> NodeId {
     host.ok(&["info", "--format", "{{or .Swarm.NodeID .ID}}"]).trim().parse().unwrap()
 }
@@ -162,7 +162,7 @@ async fn requests_are_bounded(cluster: &Cluster, channel: &Channel, attacker: No
     assert_refused(MembershipClient::new(channel.clone()).issue(huge).await, Code::ResourceExhausted, "larger than");
     let guess = tokio_stream::once(Piece { data: vec![0; api::carried::TICKET] });
     assert_refused(DispatcherClient::new(channel.clone()).carry(guess).await, Code::NotFound, "nobody waits");
-    // Streams that never send their ticket. The first response is that of the one beyond the limit.
+    // Open streams that never send their ticket. The first response is for the stream that exceeds the limit.
     let silent = (0..65).map(|_| {
         let mut client = DispatcherClient::new(channel.clone());
         Box::pin(async move { client.carry(futures::stream::pending::<Piece>()).await })
@@ -191,7 +191,7 @@ async fn false_reports_are_ignored(cluster: &Cluster, channel: &Channel, attacke
         ..web.status.clone()
     };
     session.report(bank.id, TaskStatus { state: TaskState::Failed, ..later(9) });
-    // Had this one been stored, its revision would make the next one stale.
+    // If this report were stored, its revision would make the next report stale.
     session.report(web.id, TaskStatus { container: Some(other.clone()), ..later(9) });
     let container = Some(model::ContainerStatus { attachments: other.attachments, ..own.clone() });
     session.report(web.id, TaskStatus { container, error: Some("\u{1b}[2J".repeat(100_000)), ..later(1) });

@@ -1,8 +1,11 @@
-//! What is allowed in a Dockerfile but unwise: Docker's rules (<https://docs.docker.com/reference/build-checks/>), with
-//! its names and its words. CopyIgnoredFile is not among them: only the client knows what is ignored, and a build that
-//! copies such a file fails and says so.
+//! Build checks: lint rules for valid but questionable Dockerfiles, with Docker's rule names and messages
+//! (<https://docs.docker.com/reference/build-checks/>).
 //!
-//! [`words`] what shows in the words alone · [`stages`] what shows when a stage's instructions are followed
+//! `CopyIgnoredFile` is not implemented. Only the client knows which files are ignored, and a build that copies such a
+//! file fails with an error anyway.
+//!
+//! - [`words`]: rules that need only the text
+//! - [`stages`]: rules that evaluate the instructions of a stage
 
 mod stages;
 mod words;
@@ -14,20 +17,21 @@ use std::fmt;
 use super::{Dockerfile, Expander, Graph, Options, Reason, Span};
 use crate::manifest::RunConfig;
 
-/// Which rules are skipped, and what comes of the others.
+/// The build check configuration: which rules are skipped, and whether findings are errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checks {
-    /// What they find ends a build.
+    /// Whether findings fail the build.
     pub is_error: bool,
     skips_all: bool,
     skipped: BTreeSet<String>,
 }
 
 impl Checks {
-    /// Reads what `# check=` says: `skip=RULE,RULE;error=true`. As in Docker, what follows a blank is a remark.
+    /// Parses a `# check=` directive, such as `skip=RULE,RULE;error=true`. As in Docker, text after a space is a
+    /// comment.
     ///
     /// # Errors
-    /// An option that there is not.
+    /// Fails on an unknown option.
     pub fn parse(text: &str) -> Result<Checks, Reason> {
         let mut checks = Checks::default();
         for option in text.split(' ').next().unwrap_or_default().split_terminator(';') {
@@ -37,7 +41,7 @@ impl Checks {
                 ("skip", rules) if !rules.is_empty() => checks.skipped.extend(rules.split(',').map(str::to_owned)),
                 ("error", "true" | "1") => checks.is_error = true,
                 ("error", "false" | "0") => checks.is_error = false,
-                // It asks for rules that are on trial, and none is.
+                // This enables experimental rules, of which there are none.
                 ("experimental", _) => {}
                 _ => {
                     return Err(format!(
@@ -54,14 +58,12 @@ impl Checks {
     }
 }
 
-/// What a rule says of a Dockerfile.
+/// A rule violation in a Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The rule's name.
     pub rule: &'static str,
-    /// What is unwise.
     pub message: String,
-    /// Where it is.
     pub span: Span,
 }
 
@@ -76,7 +78,7 @@ impl Finding {
         Finding { rule, message, span }
     }
 
-    /// Where Docker explains the rule.
+    /// Returns the URL of Docker's documentation for the rule.
     pub fn url(&self) -> String {
         let letters: Vec<char> = self.rule.chars().collect();
         let mut name = String::new();
@@ -91,25 +93,24 @@ impl Finding {
     }
 }
 
-/// What is looked at.
+/// The input of the build checks.
 #[derive(Clone, Copy)]
 pub struct Subject<'a> {
-    /// The Dockerfile.
     pub file: &'a Dockerfile,
-    /// What the caller says of it.
+    /// The caller's build options.
     pub options: &'a Options,
-    /// The stages whose instructions are followed.
+    /// The stages whose instructions are evaluated.
     pub graph: &'a Graph,
-    /// The rules that are skipped.
+    /// The rules to skip.
     pub checks: &'a Checks,
-    /// The configs of images that stages begin with, by stage, as far as they are known.
+    /// The base image configs that are known so far, by stage index.
     pub bases: &'a BTreeMap<usize, RunConfig>,
 }
 
-/// What the rules say, by line.
+/// Runs the build checks and returns the findings, sorted by line.
 ///
 /// # Errors
-/// The stages whose image decides: its config must be among the bases.
+/// Returns the stages whose base image config is needed to decide a rule. Add those configs to `bases` and retry.
 pub fn check(subject: Subject<'_>) -> Result<Vec<Finding>, BTreeSet<usize>> {
     let mut found = words::check(subject);
     found.extend(stages::check(subject)?);
@@ -118,7 +119,7 @@ pub fn check(subject: Subject<'_>) -> Result<Vec<Finding>, BTreeSet<usize>> {
     Ok(found)
 }
 
-/// The variables that `expand` asks for and that have no value.
+/// Returns the variables that `expand` references but that have no value.
 fn missing(
     value: &dyn Fn(&str) -> Option<String>,
     escape: char,

@@ -1,4 +1,4 @@
-//! Rules that need to know what a stage has come to where an instruction is.
+//! Lint rules that depend on the state of a stage at each instruction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +10,18 @@ use super::super::{
 use super::{Checks, Finding, Subject, missing};
 use crate::manifest::RunConfig;
 
-/// A stage as far as its instructions were followed.
+/// The state of a stage after the instructions evaluated so far.
 #[derive(Clone)]
 struct State {
     config: RunConfig,
     scope: Scope,
-    /// The file itself has said WORKDIR.
+    /// Whether the Dockerfile itself has set WORKDIR.
     has_workdir: bool,
-    /// The stage that began it, if nobody knows its image.
+    /// The index of the root stage, if its base image config is not known.
     unknown: Option<usize>,
 }
 
-/// What was found on the way.
+/// The findings collected so far, and the stages whose base image is needed to confirm them.
 struct Notes<'a> {
     checks: &'a Checks,
     found: Vec<Finding>,
@@ -33,7 +33,8 @@ impl Notes<'_> {
         self.found.push(Finding::new(rule, span, message));
     }
 
-    /// Of what an image that nobody knows may make right.
+    /// Adds a finding that the base image may invalidate. If that image is not known, marks the stage `unknown` as
+    /// undecided.
     fn add_unless(&mut self, unknown: Option<usize>, rule: &'static str, span: Span, message: String) {
         if !self.checks.skips(rule) {
             self.undecided.extend(unknown);
@@ -66,7 +67,7 @@ pub(super) fn check(subject: Subject<'_>) -> Result<Vec<Finding>, BTreeSet<usize
     if notes.undecided.is_empty() { Ok(notes.found) } else { Err(notes.undecided) }
 }
 
-/// Instructions of which only the last one counts.
+/// Reports repeated CMD, ENTRYPOINT and HEALTHCHECK instructions, since only the last of each takes effect.
 fn repeated(instructions: &[&Instruction], notes: &mut Notes<'_>) {
     let is_one: [fn(&Kind) -> bool; 3] = [
         |kind| matches!(kind, Kind::Cmd(_)),
@@ -88,7 +89,7 @@ impl State {
     fn new(subject: Subject<'_>, at: usize, is_known: bool) -> State {
         let base = subject.bases.get(&at);
         let mut config = base.cloned().unwrap_or_default();
-        // Every stage has it.
+        // PATH is defined in every stage.
         if config.env_value("PATH").is_none() {
             config.set_env("PATH", "/");
         }
@@ -96,7 +97,7 @@ impl State {
         State { config, scope: Scope::default(), has_workdir: false, unknown }
     }
 
-    /// Does what an instruction says, as far as a rule asks for it.
+    /// Evaluates an instruction as far as the rules need, and reports its findings.
     fn follow(&mut self, subject: Subject<'_>, own: &Instruction, notes: &mut Notes<'_>) {
         let (escape, span) = (subject.file.directives.escape, own.span);
         let (word, rest) = lines::command(&own.text);
@@ -142,7 +143,7 @@ impl State {
         }
     }
 
-    /// Only the first WORKDIR counts: those after it begin with it.
+    /// Checks the first WORKDIR only, because later ones are relative to it.
     fn working_dir(&mut self, text: &str, escape: char, span: Span, notes: &mut Notes<'_>) {
         let value = |name: &str| self.scope.value(&self.config, name);
         let path = Expander::new(&value, escape).word(text).unwrap_or_default();
@@ -152,8 +153,8 @@ impl State {
         }
     }
 
-    /// Sets what an instruction sets; the variables in it that there are not. What can't be expanded is the build's to
-    /// refuse.
+    /// Applies an instruction to the state and returns the undefined variables that it uses. Expansion errors are left
+    /// for the build to report.
     fn apply(&mut self, subject: Subject<'_>, kind: &Kind) -> BTreeSet<String> {
         let (scope, config, escape) = (self.scope.clone(), self.config.clone(), subject.file.directives.escape);
         let given = &subject.options.args;
@@ -184,7 +185,7 @@ fn has_upper_protocol(port: &str) -> bool {
     protocol.contains(|c: char| c.is_ascii_uppercase())
 }
 
-/// Whether a word of a variable's name says that its value is secret, and none that it isn't.
+/// Returns whether a variable name contains a word that suggests a secret, and no word that suggests otherwise.
 fn is_secret(name: &str) -> bool {
     const SECRET: [&str; 10] =
         ["apikey", "auth", "credential", "credentials", "key", "password", "pword", "passwd", "secret", "token"];

@@ -1,4 +1,4 @@
-//! Rules that need no more than the words of the file.
+//! Lint rules that need only the text of the Dockerfile.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ fn is_upper(word: &str) -> bool {
     !word.contains(|c: char| c.is_ascii_lowercase())
 }
 
-/// Instructions are to be written as most of them are.
+/// Reports instructions whose case differs from that of the majority.
 fn commands(file: &Dockerfile) -> Vec<Finding> {
     let stages = file.stages.iter().map(|stage| (stage.span, stage.text.as_str()));
     let others = file.stages.iter().flat_map(|stage| &stage.instructions).map(|own| (own.span, own.text.as_str()));
@@ -49,7 +49,7 @@ fn commands(file: &Dockerfile) -> Vec<Finding> {
     others.map(|(span, word)| Finding::new("ConsistentInstructionCasing", *span, message(word))).collect()
 }
 
-/// What FROM calls its stage.
+/// Checks the stage name and the AS keyword of a FROM instruction.
 fn names(file: &Dockerfile, at: usize) -> Vec<Finding> {
     let stage = &file.stages[at];
     let (from, rest) = lines::command(&stage.text);
@@ -74,7 +74,7 @@ fn names(file: &Dockerfile, at: usize) -> Vec<Finding> {
     found
 }
 
-/// Variables of FROM that no ARG before the first one declares.
+/// Reports variables in FROM that no ARG before the first FROM declares.
 fn undeclared(file: &Dockerfile, global: &Scope, stage: &Stage) -> Vec<Finding> {
     let value = |name: &str| global.value(&RunConfig::default(), name);
     let mut unknown = missing(&value, file.directives.escape, |expander| {
@@ -95,13 +95,13 @@ fn platform(stage: &Stage) -> Option<Finding> {
     }
     let platform: Platform = text.parse().ok().filter(|_| !text.contains('$'))?;
     let name = stage.name.as_deref().unwrap_or_default();
-    // A stage that is called after its platform means it.
+    // A constant platform is intentional if the stage is named after it.
     let is_meant = name.contains(&platform.os) || name.contains(&platform.architecture);
     let message = format!("FROM --platform flag should not use constant value {text:?}");
     (!is_meant).then(|| Finding::new("FromPlatformFlagConstDisallowed", stage.span, message))
 }
 
-/// An image that has no name unless the caller gives an argument.
+/// Reports a base image name that is invalid unless the caller passes a build argument.
 fn default_base(file: &Dockerfile, defaults: &Scope, stage: &Stage) -> Option<Finding> {
     let value = |name: &str| defaults.value(&RunConfig::default(), name);
     let expander = Expander::new(&value, file.directives.escape);

@@ -11,7 +11,7 @@ fn options() -> Options {
     Options { target: None, args, contexts, platform: platform(), host: platform() }
 }
 
-/// What the rules say of all stages; else the stages whose image they ask for.
+/// Lints all stages. Returns the findings, or the stages whose base image config is needed.
 fn checked(text: &str, bases: &[(usize, RunConfig)]) -> Result<Vec<String>, BTreeSet<usize>> {
     let options = options();
     let file = Dockerfile::parse(text).unwrap();

@@ -68,7 +68,7 @@ fn a_backtick_may_be_the_escape() {
     assert_eq!(Expander::new(&lookup, '`').word("c:\\x`$a $a").as_deref(), Ok("c:\\x$a v"));
 }
 
-/// The rules again, tried one by one.
+/// A naive backtracking matcher, used as the reference implementation.
 fn naive(pattern: &[char], text: &[char]) -> bool {
     match pattern.split_first() {
         None => text.is_empty(),
@@ -91,7 +91,7 @@ proptest! {
         let (chars, pattern): (Vec<char>, Vec<char>) = (value.chars().collect(), pattern.chars().collect());
         let cuts: Vec<usize> = (0..=chars.len()).filter(|at| naive(&pattern, &chars[..*at])).collect();
         let rest = |at: Option<&usize>| chars[at.copied().unwrap_or(0)..].iter().collect::<String>();
-        // A pattern that begins with the operator's own sign is the longer operator's.
+        // A pattern that started with `#` or `%` would be parsed as the doubled operator, so none is generated.
         prop_assert_eq!(of("#"), rest(cuts.first()));
         prop_assert_eq!(of("##"), rest(cuts.last()));
         let cuts: Vec<usize> = (0..=chars.len()).filter(|at| naive(&pattern, &chars[*at..])).collect();

@@ -95,7 +95,7 @@ fn forms_and_flags() {
     let Kind::Run(run) = only("RUN --mount=type=cache,target=/c --network=none [\"a\", \"b\"]") else { panic!() };
     assert_eq!((run.mounts.len(), run.network.as_deref()), (1, Some("none")));
     assert_eq!(run.command, Command::Exec(vec!["a".into(), "b".into()]));
-    // Quotes are no part of a flag's value.
+    // Quotes are stripped from flag values.
     let own = copy(r#"COPY --from="one" --exclude='a b' a b"#);
     assert_eq!((own.from.as_deref(), own.exclude), (Some("one"), vec!["a b".into()]));
     let Kind::Run(run) = only(r#"RUN --mount="type=cache,target=/$V" x"#) else { panic!() };

@@ -44,7 +44,7 @@ fn contexts_take_the_place_of_stages_and_images() {
     assert!(graph.stages[0].is_none());
     assert_eq!(graph.stages[1].as_ref().unwrap().base, Base::Context("base".into()));
     assert!(graph.stages[4].as_ref().unwrap().images.is_empty());
-    // An image has several names.
+    // Different spellings of an image reference match the same context.
     let text = "FROM docker.io/library/debian\nCOPY --from=busybox /a /b\nCOPY --from=busybox:1 /a /b\n";
     let graph = plan(text, &options(None, &[], &["debian:latest", "busybox:latest"])).unwrap();
     let only = graph.stages[0].as_ref().unwrap();
@@ -74,7 +74,7 @@ fn what_cannot_be_planned_is_refused_with_its_line() {
     }
 }
 
-/// What is planned when the last stage's base has this trigger.
+/// Plans a Dockerfile whose last stage inherits the ONBUILD `trigger` from its base.
 fn triggered(text: &str, trigger: &str) -> Result<Graph, String> {
     let (file, options) = (Dockerfile::parse(text).unwrap(), options(None, &[], &[]));
     let mut graph = Graph::plan(&file, &options).unwrap();
@@ -120,7 +120,7 @@ fn arguments_before_from_reach_a_stage_that_asks_for_them() {
     }
     let values: Vec<_> = scope.values().collect();
     assert_eq!(values, [("B", "1-2"), ("C", "c1-2"), ("TARGETARCH", "amd64"), ("D", "given"), ("E", "given")]);
-    // Of ARG and ENV the later one counts.
+    // If ARG and ENV set the same name, the later instruction wins.
     config.set_env("B", "env");
     assert_eq!(scope.value(&config, "B").as_deref(), Some("1-2"));
     scope.give_way(|name| name == "B");

@@ -1,4 +1,4 @@
-//! Answers that every server of images gives alike.
+//! HTTP responses shared by all registry servers.
 
 use std::fs::File;
 use std::io;
@@ -17,14 +17,14 @@ use super::super::http::{Body, empty, full};
 use super::route::{self, Part, Unrouted};
 use crate::digest::Digest;
 
-/// What a server says.
+/// An HTTP response of a registry server.
 pub type Answer = Response<Body>;
 
-/// Bytes that are read at once, and how many such pieces wait for a slow reader.
+/// Size in bytes of each file read. Up to `AHEAD` chunks are buffered for a slow client.
 const PIECE: u64 = 128 << 10;
 const AHEAD: usize = 2;
 
-/// An answer without a body.
+/// Builds a response with the given status and no body.
 pub fn bare(status: StatusCode) -> Answer {
     let mut answer = Response::new(empty());
     *answer.status_mut() = status;
@@ -32,7 +32,7 @@ pub fn bare(status: StatusCode) -> Answer {
     answer
 }
 
-/// An answer with another header, whose value has no control characters.
+/// Adds a header to a response. The header is omitted if `value` contains control characters.
 pub fn with(mut answer: Answer, name: HeaderName, value: &str) -> Answer {
     if let Ok(value) = HeaderValue::from_str(value) {
         answer.headers_mut().insert(name, value);
@@ -40,12 +40,12 @@ pub fn with(mut answer: Answer, name: HeaderName, value: &str) -> Answer {
     answer
 }
 
-/// A refusal as the distribution specification has it.
+/// Builds an error response in the JSON format of the OCI distribution specification.
 pub fn refusal(status: StatusCode, code: &str, message: &str) -> Answer {
     document(status, &json!({ "errors": [{ "code": code, "message": message }] }))
 }
 
-/// An answer in JSON.
+/// Builds a JSON response.
 pub fn document(status: StatusCode, value: &serde_json::Value) -> Answer {
     let text = value.to_string();
     let length = text.len().to_string();
@@ -54,7 +54,7 @@ pub fn document(status: StatusCode, value: &serde_json::Value) -> Answer {
     with(with(answer, CONTENT_TYPE, "application/json"), CONTENT_LENGTH, &length)
 }
 
-/// What a path that names nothing is answered.
+/// Builds the error response for a path that matches no route.
 pub fn unrouted(why: Unrouted) -> Answer {
     match why {
         Unrouted::Unknown => refusal(StatusCode::NOT_FOUND, "UNSUPPORTED", "there is nothing at this path"),
@@ -67,17 +67,17 @@ pub fn unrouted(why: Unrouted) -> Answer {
     }
 }
 
-/// There is no such manifest.
+/// Builds the 404 `MANIFEST_UNKNOWN` response.
 pub fn no_manifest() -> Answer {
     refusal(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown")
 }
 
-/// There is no such blob.
+/// Builds the 404 `BLOB_UNKNOWN` response.
 pub fn no_blob() -> Answer {
     refusal(StatusCode::NOT_FOUND, "BLOB_UNKNOWN", "blob unknown to registry")
 }
 
-/// A manifest.
+/// Builds the response to a `GET` or `HEAD` request for a manifest.
 pub fn manifest(method: &Method, bytes: Vec<u8>, digest: &Digest) -> Answer {
     let media_type = media_type(&bytes);
     let length = bytes.len().to_string();
@@ -86,7 +86,7 @@ pub fn manifest(method: &Method, bytes: Vec<u8>, digest: &Digest) -> Answer {
     with(with(answer, CONTENT_LENGTH, &length), DIGEST, &digest.to_string())
 }
 
-/// What a document says that it is.
+/// Returns the media type that a manifest or index declares. Falls back to the OCI manifest or index type.
 pub fn media_type(bytes: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -101,7 +101,7 @@ pub fn media_type(bytes: &[u8]) -> String {
     own.unwrap_or_else(|| usual.to_owned())
 }
 
-/// A blob, or the part of it that is asked for.
+/// Builds the response to a `GET` or `HEAD` request for a blob, honouring the `Range` header.
 pub fn blob(method: &Method, headers: &HeaderMap, file: File, size: u64, digest: &Digest) -> Answer {
     let range = headers.get(header::RANGE).and_then(|range| range.to_str().ok());
     let answer = match route::part(range, size) {
@@ -125,7 +125,7 @@ fn body(method: &Method, file: File, first: u64, length: u64) -> Answer {
     Response::new(if method == Method::HEAD { empty() } else { part_of(file, first, length) })
 }
 
-/// `length` bytes of a file from byte `first` on, read as they are taken.
+/// Returns a body that streams `length` bytes of a file from offset `first`, reading on demand.
 pub fn part_of(file: File, first: u64, length: u64) -> Body {
     let (file, end) = (Arc::new(file), first + length);
     // A thread is used per read and not per response: slow readers would otherwise exhaust the blocking pool.

@@ -1,4 +1,5 @@
-//! A node's images for commands that copy some of them, or bring others: the same API, where blobs and manifests are taken too.
+//! Serves a node's images to CLI commands such as `orca image copy`. This is the same API as for other nodes, but it
+//! also accepts blob and manifest uploads.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -21,36 +22,37 @@ use crate::manifest::DOCUMENT_LIMIT;
 use crate::reference::Reference;
 use crate::store::{Lease, Store};
 
-/// How long a command that was cut off in the middle of a blob may take to come back for the rest.
+/// How long a client that disconnected during a blob upload has to reconnect and resume it.
 const BACK: Duration = Duration::from_secs(60);
 
-/// What a node gives to commands, and takes from them.
+/// A registry server through which CLI commands read from and write to a node's image store.
 pub struct Copies {
     store: Arc<Store>,
     images: NodeImages,
     visit: Mutex<Weak<Visit>>,
 }
 
-/// Commands that are connected. What they have brought or found needs no name as long as one of them is.
+/// State shared by all connected clients. As long as any client is connected, leases protect the content that clients
+/// have uploaded or looked up, even if it is untagged.
 struct Visit {
     leases: Mutex<Vec<Lease>>,
     uploads: Uploads,
 }
 
 impl Copies {
-    /// Those of this store.
+    /// Creates a server for `store`.
     pub fn new(store: Arc<Store>) -> Copies {
         Copies { images: NodeImages::new(Arc::clone(&store)), store, visit: Mutex::default() }
     }
 
-    /// Gives up so soon on a blob of which nothing more comes.
+    /// Sets how long to wait for more data of a blob whose download has stalled.
     #[cfg(test)]
     pub(crate) fn with_pause(mut self, pause: Duration) -> Copies {
         self.images.pause = pause;
         self
     }
 
-    /// For as long as a command is connected.
+    /// Returns the current session, or starts a new one. Hold the result for as long as the client is connected.
     fn enter(&self) -> Arc<Visit> {
         let mut known = self.visit.lock().unwrap_or_else(PoisonError::into_inner);
         known.upgrade().unwrap_or_else(|| {
@@ -60,8 +62,8 @@ impl Copies {
         })
     }
 
-    /// Answers what comes over a connection of a command, by a clock in seconds since 1970. Images that get a name by it are told to
-    /// `named`, with their ids.
+    /// Serves one client connection. `now` returns the Unix time in seconds. `named` is called with the reference and
+    /// ID of each image that the client tags.
     pub async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: I,
@@ -122,7 +124,7 @@ impl Copies {
         done.unwrap_or_else(|refused| refused)
     }
 
-    /// Keeps a blob, whether it is here yet or not.
+    /// Leases a blob for the rest of the session, whether or not the blob exists yet.
     async fn hold(&self, visit: &Visit, digest: Digest) {
         let store = Arc::clone(&self.store);
         if let Ok(lease) = tokio::task::spawn_blocking(move || store.lease([digest])).await {
@@ -130,7 +132,8 @@ impl Copies {
         }
     }
 
-    /// Takes a manifest of `repository`; under a tag its image gets that name, and has the id that is returned.
+    /// Stores a manifest of `repository`. If the manifest is pushed by tag, tags the image and returns its reference
+    /// and ID.
     async fn take_manifest(
         &self,
         visit: &Visit,
@@ -160,13 +163,13 @@ impl Copies {
     }
 }
 
-/// A command is told all that went wrong.
+/// Converts an error to a response. CLI clients get the full error message.
 fn refused(error: &Error) -> Answer {
     let status = if error.is_full() { StatusCode::INSUFFICIENT_STORAGE } else { StatusCode::BAD_REQUEST };
     answer::refusal(status, "UNKNOWN", &error.to_string())
 }
 
-/// Runs what waits for the disk.
+/// Runs disk I/O on the blocking thread pool.
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let failed = |ended| Error::io("store", "an image", std::io::Error::other(ended));
     tokio::task::spawn_blocking(work).await.map_err(failed)?

@@ -1,7 +1,11 @@
-//! The other side of the OCI distribution API: what servers answer.
+//! The server side of the OCI distribution API.
 //!
-//! - [`route`]: paths, pure · [`answer`]: answers that all servers give alike · `uploads`: blobs that come
-//! - [`node`]: a node's images, for other nodes · [`copies`]: the same for commands, which bring images too · [`hosted`]: a registry
+//! - [`route`]: request path parsing (pure)
+//! - [`answer`]: responses shared by all servers
+//! - `uploads`: blob upload sessions
+//! - [`node`]: serves a node's images to other nodes
+//! - [`copies`]: serves a node's images to CLI commands, and accepts pushes from them
+//! - [`hosted`]: a full registry
 
 #![allow(clippy::result_large_err, reason = "an answer that refuses is no larger than another")]
 
@@ -28,12 +32,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How long the head of a request may take, and how long a connection may say nothing between two.
+/// Timeout for reading request headers. Also limits the idle time between two requests.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Size of a connection's read and write buffers, which also limits request headers.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Answers what comes over one connection, until it ends.
+/// Serves HTTP/1 requests on one connection until it closes.
 pub async fn connection<I, F, A>(stream: I, answer: F)
 where
     I: AsyncRead + AsyncWrite + Unpin,

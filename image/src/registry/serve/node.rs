@@ -1,5 +1,8 @@
-//! A node's images, for other nodes of its cluster: manifests and blobs by digest, which only those know that are to have the image,
-//! and what names mean for managers, which know everything anyway.
+//! Serves a node's images to the other nodes of its cluster.
+//!
+//! Any node may fetch manifests and blobs by digest, because only nodes that are meant to have an image know its
+//! digests. Resolving tags is limited to managers, which have access to everything anyway, except for tags in the
+//! cluster registry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,38 +17,37 @@ use crate::digest::Digest;
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 use crate::store::Store;
 
-/// How many requests work on the disk at once.
+/// Maximum number of requests that access the disk concurrently.
 const AT_ONCE: usize = 64;
 
-/// How long a part of a blob is waited for that this node is still bringing itself.
+/// How long a request waits for a range of a blob that this node is still downloading.
 const SOON: Duration = Duration::from_secs(20);
-/// It is not, if nothing more comes for so long: by a slow line whole shares come at once.
+/// How long this node's download may stall before requests stop waiting for it. The value is generous because, on a
+/// slow link, data arrives in bursts of whole ranges.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// What a node gives to others.
+/// A read-only registry server for a node's image store.
 pub struct NodeImages {
     store: Arc<Store>,
     turns: Semaphore,
-    /// How long nothing more of a blob may come before who waits for it is sent away.
+    /// How long the download of a blob may stall before requests stop waiting for it.
     pub(super) pause: Duration,
 }
 
-/// Who asks.
+/// The role of the node that sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asker {
-    /// A node that runs tasks.
     Worker,
-    /// A manager.
     Manager,
 }
 
 impl NodeImages {
-    /// Those of this store.
+    /// Creates a server for `store`.
     pub fn new(store: Arc<Store>) -> NodeImages {
         NodeImages { store, turns: Semaphore::new(AT_ONCE), pause: PAUSE }
     }
 
-    /// Answers a request, whose body does not count.
+    /// Handles a `GET` or `HEAD` request. Other methods are rejected.
     pub async fn answer(
         &self,
         asker: Asker,
@@ -62,7 +64,7 @@ impl NodeImages {
             Ok(route) => route,
             Err(why) => return answer::unrouted(why),
         };
-        // What is published is for all nodes; what others have, only managers ask for by name.
+        // Any node may resolve tags in the cluster registry. Only managers may resolve other tags.
         let domain = route::parameter(query, NAMESPACE).unwrap_or_default();
         let is_list = matches!(route, Route::Catalog) && asker == Asker::Manager && domain == CLUSTER_DOMAIN;
         if !is_list && !matches!(route, Route::Base | Route::Manifest { .. } | Route::Blob { .. }) {
@@ -85,7 +87,7 @@ impl NodeImages {
         {
             return answer;
         }
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = self.turns.acquire().await;
         let (store, platform) = (Arc::clone(&self.store), route::parameter(query, PLATFORM).map(str::to_owned));
         let work = tokio::task::spawn_blocking(move || {
@@ -98,7 +100,8 @@ impl NodeImages {
         work.await.unwrap_or_else(|_| answer::bare(StatusCode::INTERNAL_SERVER_ERROR))
     }
 
-    /// A part of a blob that is still coming, if it is here soon.
+    /// Serves a range of a blob that is still being downloaded, waiting briefly for the range to arrive. Returns `None`
+    /// if it does not arrive in time.
     async fn coming(&self, digest: &Digest, method: &Method, headers: &HeaderMap) -> Option<Answer> {
         let coming = self.store.content().coming(digest)?;
         let range = headers.get(header::RANGE)?.to_str().ok();
@@ -108,7 +111,7 @@ impl NodeImages {
     }
 }
 
-/// Whether what an index has for a platform is here, or all of it.
+/// Returns whether the store has an index's image for `platform`, or all of its images if `platform` is [`EVERY`].
 fn has_for(store: &Store, digest: &Digest, platform: &str) -> bool {
     match platform.replace("%2F", "/").as_str() {
         EVERY => store.is_whole(digest),

@@ -1,81 +1,54 @@
-//! What a request of the distribution API is for, by its path. Pure.
+//! Parses the paths, query parameters and `Range` headers of distribution API requests. Pure.
 
 use crate::digest::Digest;
 use crate::reference::is_repository;
 
-/// What a path names.
+/// An endpoint of the distribution API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// `/v2/`: whether this is a registry, and lets one in.
+    /// `/v2/`: the API version check, which clients also use to test their credentials.
     Base,
-    /// `/v2/NAME/manifests/TAG` or `…/DIGEST`.
-    Manifest {
-        /// The repository.
-        name: String,
-        /// A tag or a digest.
-        reference: Wanted,
-    },
+    /// `/v2/NAME/manifests/TAG` or `/v2/NAME/manifests/DIGEST`.
+    Manifest { name: String, reference: Wanted },
     /// `/v2/NAME/blobs/DIGEST`.
-    Blob {
-        /// The repository.
-        name: String,
-        /// Which.
-        digest: Digest,
-    },
-    /// `/v2/_catalog`: the repositories.
+    Blob { name: String, digest: Digest },
+    /// `/v2/_catalog`: the list of repositories.
     Catalog,
     /// `/v2/NAME/tags/list`.
-    Tags {
-        /// The repository.
-        name: String,
-    },
-    /// `/v2/NAME/referrers/DIGEST`: manifests that say something about another one.
+    Tags { name: String },
+    /// `/v2/NAME/referrers/DIGEST`: the manifests that refer to another manifest.
     Referrers {
-        /// The repository.
         name: String,
-        /// The other one.
+        /// The digest of the subject manifest.
         digest: Digest,
     },
-    /// `/v2/NAME/blobs/uploads/`: where uploads begin.
-    Uploads {
-        /// The repository.
-        name: String,
-    },
-    /// `/v2/NAME/blobs/uploads/ID`.
-    Upload {
-        /// The repository.
-        name: String,
-        /// Which.
-        id: String,
-    },
+    /// `/v2/NAME/blobs/uploads/`: starts an upload session.
+    Uploads { name: String },
+    /// `/v2/NAME/blobs/uploads/ID`: an existing upload session.
+    Upload { name: String, id: String },
 }
 
-/// What a manifest is asked for by.
+/// The reference that identifies a manifest in a request path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// A name that may mean another one later.
+    /// A tag, which may point to a different manifest later.
     Tag(String),
-    /// The manifest itself.
+    /// The manifest's digest, which is immutable.
     Digest(Digest),
 }
 
-/// Why a path names nothing.
+/// The reason why a path matches no route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrouted {
-    /// There is nothing of that kind.
+    /// The path is not an endpoint of the distribution API.
     Unknown,
-    /// The repository's name is none.
+    /// The repository name is invalid.
     Name,
-    /// The digest is none.
     Digest,
-    /// The tag is none.
     Tag,
 }
 
-/// Reads a path.
-///
-/// # Errors
-/// Why it names nothing.
+/// Parses a request path into a route.
 pub fn parse(path: &str) -> Result<Route, Unrouted> {
     let rest = path.strip_prefix("/v2").ok_or(Unrouted::Unknown)?;
     if rest.is_empty() || rest == "/" {
@@ -91,7 +64,7 @@ pub fn parse(path: &str) -> Result<Route, Unrouted> {
     }
     let (front, last) = rest.rsplit_once('/').ok_or(Unrouted::Unknown)?;
     let (name, kind) = front.rsplit_once('/').ok_or(Unrouted::Unknown)?;
-    // Some clients write the colon of a digest so.
+    // Some clients percent-encode the colon in a digest.
     let last = last.replace("%3A", ":").replace("%3a", ":");
     let name = || if is_repository(name) { Ok(name.to_owned()) } else { Err(Unrouted::Name) };
     match kind {
@@ -103,7 +76,8 @@ pub fn parse(path: &str) -> Result<Route, Unrouted> {
     }
 }
 
-/// The repository and the id of `NAME/blobs/uploads/ID`; without an id an upload is to begin.
+/// Splits `NAME/blobs/uploads/ID` into the repository name and the upload ID. The ID is empty in a request that starts
+/// an upload.
 fn upload(path: &str) -> Option<(&str, &str)> {
     const UPLOADS: &str = "/blobs/uploads";
     match path.rsplit_once('/') {
@@ -119,25 +93,25 @@ fn wanted(text: &str) -> Result<Wanted, Unrouted> {
     if crate::reference::is_tag(text) { Ok(Wanted::Tag(text.to_owned())) } else { Err(Unrouted::Tag) }
 }
 
-/// The value of a parameter, if it is given once and needs no decoding.
+/// Returns the value of a query parameter if it occurs exactly once. The value is not percent-decoded.
 pub fn parameter<'q>(query: Option<&'q str>, name: &str) -> Option<&'q str> {
     let mut values = query?.split('&').filter_map(|pair| pair.split_once('=')).filter(|(key, _)| *key == name);
     let (_, value) = values.next()?;
     values.next().is_none().then_some(value)
 }
 
-/// The bytes that a `Range` header asks for, of so many: first and length.
+/// The bytes of a blob that a `Range` header selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// All of them: none was asked for, or in a form that need not be understood.
+    /// The whole blob: there is no `Range` header, or it has a form that a server may ignore.
     Whole,
-    /// Some.
+    /// Part of the blob, given as the first offset and the length.
     From(u64, u64),
-    /// None of those are there.
+    /// The range lies outside the blob.
     Unsatisfiable,
 }
 
-/// Reads `Range` (RFC 9110, section 14.2) of a single range.
+/// Parses a `Range` header (RFC 9110, section 14.2) for a blob of `size` bytes. Only a single range is supported.
 pub fn part(range: Option<&str>, size: u64) -> Part {
     let Some(range) = range.and_then(|range| range.trim().strip_prefix("bytes=")) else { return Part::Whole };
     let Some((first, last)) = range.split_once('-').filter(|_| !range.contains(',')) else { return Part::Whole };

@@ -1,4 +1,4 @@
-//! Uploads that have begun: blobs that come whole, in chunks, or go on after a break.
+//! Blob upload sessions. Supports monolithic, chunked and resumed uploads.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -19,37 +19,38 @@ use crate::error::{Error, Result};
 use crate::registry::client::DIGEST;
 
 const ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
-/// How many uploads there may be at once.
+/// Maximum number of concurrent upload sessions.
 const UPLOADS_MAX: usize = 256;
-/// How long an upload may rest, and how long a client may say nothing.
+/// How long an upload session may be idle before it expires.
 const REST: Duration = Duration::from_secs(3600);
+/// How long to wait for the next bytes of a request body.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Pieces that wait for the disk.
+/// Maximum number of chunks buffered between the network and the disk.
 const AHEAD: usize = 16;
 
-/// Uploads that have begun.
+/// The open upload sessions of a registry server.
 pub struct Uploads {
     by_id: Mutex<HashMap<String, Begun>>,
-    /// What is answered when something of this machine fails.
+    /// Converts a server-side error into a response.
     failed: fn(&Error) -> Answer,
 }
 
-/// One of them.
+/// An open upload session.
 struct Begun {
-    /// The repository.
+    /// The repository name.
     name: String,
     at: SystemTime,
     upload: Arc<tokio::sync::Mutex<Upload>>,
 }
 
-/// What of it is here. The writer is away while a chunk comes, and gone when that went wrong on disk.
+/// The data received so far. `writer` is `None` while a chunk is being received, and after a disk error.
 struct Upload {
     writer: Option<BlobWriter>,
     touched: Instant,
 }
 
 impl Uploads {
-    /// None yet; `failed` is the answer when something of this machine fails.
+    /// Creates an empty set of sessions. `failed` converts server-side errors into responses.
     pub fn new(failed: fn(&Error) -> Answer) -> Uploads {
         Uploads { by_id: Mutex::default(), failed }
     }
@@ -58,8 +59,11 @@ impl Uploads {
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins one to the repository `name`, where there are too many in place of the one that has rested longest; the error is the
-    /// answer if none rests.
+    /// Starts an upload to the repository `name` and returns its ID. At the session limit, evicts the session that has
+    /// been idle longest.
+    ///
+    /// # Errors
+    /// Returns a 429 response if the limit is reached and no session is idle.
     pub fn begin(&self, name: &str, content: &ContentStore) -> Result<String, Answer> {
         self.forget_old();
         let writer = content.writer().map_err(|error| (self.failed)(&error))?;
@@ -67,7 +71,7 @@ impl Uploads {
         let random = SystemRandom::new().fill(&mut bytes);
         let mut open = self.open();
         if open.len() >= UPLOADS_MAX {
-            // Clients give uploads up without a word.
+            // Clients often abandon uploads without cancelling them.
             let rests_since = |begun: &Begun| begun.upload.try_lock().map(|upload| upload.touched).ok();
             let longest = open.iter().filter_map(|(id, begun)| Some((rests_since(begun)?, id.clone()))).min();
             if let Some((_, id)) = longest {
@@ -93,45 +97,45 @@ impl Uploads {
         self.open().remove(id);
     }
 
-    /// Whether one is not over yet.
+    /// Returns whether any upload session is open.
     pub fn is_any_open(&self) -> bool {
         !self.open().is_empty()
     }
 
-    /// When the oldest began that is still under way to the repository `name`.
+    /// Returns the start time of the oldest open upload to the repository `name`.
     pub fn since(&self, name: &str) -> Option<SystemTime> {
         self.open().values().filter(|begun| begun.name == name).map(|begun| begun.at).min()
     }
 
-    /// Forgets those that nobody goes on with.
+    /// Removes the sessions that have been idle for longer than [`REST`].
     pub fn forget_old(&self) {
         self.open().retain(|_, begun| begun.upload.try_lock().map_or(true, |upload| upload.touched.elapsed() < REST));
     }
 
-    /// How much of one is here.
+    /// Responds with the number of bytes that an upload has received.
     ///
     /// # Errors
-    /// The answer where there is none.
+    /// Returns a 404 response if the upload does not exist.
     pub async fn progress(&self, name: &str, id: &str) -> Result<Answer, Answer> {
         let upload = self.find(name, id)?;
         let size = upload.lock().await.size();
         Ok(at(answer::bare(StatusCode::NO_CONTENT), name, id, size))
     }
 
-    /// Gives one up.
+    /// Cancels an upload.
     ///
     /// # Errors
-    /// The answer where there is none.
+    /// Returns a 404 response if the upload does not exist.
     pub fn cancel(&self, name: &str, id: &str) -> Result<Answer, Answer> {
         self.find(name, id)?;
         self.end(id);
         Ok(answer::bare(StatusCode::NO_CONTENT))
     }
 
-    /// Takes a chunk.
+    /// Appends a chunk to an upload.
     ///
     /// # Errors
-    /// The answer to one that does not fit, or broke off.
+    /// Returns an error response if the chunk starts at the wrong offset or its transfer is interrupted.
     pub async fn chunk(&self, name: &str, id: &str, headers: &HeaderMap, body: Incoming) -> Result<Answer, Answer> {
         let upload = self.find(name, id)?;
         let mut upload = upload.lock().await;
@@ -139,10 +143,11 @@ impl Uploads {
         Ok(at(answer::bare(StatusCode::ACCEPTED), name, id, upload.size()))
     }
 
-    /// Takes the rest of the blob `digest`, and has `keep` keep it, which may wait for the disk.
+    /// Receives the final chunk, verifies the blob against `digest`, and stores it by calling `keep` on a blocking
+    /// thread.
     ///
     /// # Errors
-    /// The answer if it is another one, or does not come.
+    /// Returns an error response if the digest does not match or the transfer is interrupted.
     pub async fn finish(
         &self,
         (name, id): (&str, &str),
@@ -162,7 +167,8 @@ impl Uploads {
             if actual == expected { keep(blob).map(|()| actual) } else { Ok(actual) }
         });
         let kept = kept.await;
-        // Until it is kept it holds others that came with it.
+        // Close the session only after the commit: while open, it protects the other blobs of the same push from
+        // garbage collection.
         self.end(id);
         match kept {
             Ok(Ok(actual)) if actual == expected => Ok(created(name, &expected)),
@@ -175,7 +181,8 @@ impl Uploads {
         }
     }
 
-    /// Takes bytes, which must begin where those before have ended. What came before a break stays.
+    /// Appends the request body to an upload. The chunk must start at the upload's current offset. If the transfer is
+    /// interrupted, the bytes received so far are retained.
     async fn take(
         &self,
         upload: &mut Upload,
@@ -195,7 +202,7 @@ impl Uploads {
         let received = receive(body, writer).await;
         upload.touched = Instant::now();
         let (writer, came) = received.map_err(|error| {
-            // Its file has gone with its writer.
+            // Dropping the writer has deleted the staged file, so the session cannot be resumed.
             self.end(id);
             (self.failed)(&error)
         })?;
@@ -210,7 +217,8 @@ impl Upload {
     }
 }
 
-/// Writes what comes; what came before it broke off is written all the same, beside the reason.
+/// Writes a request body to `writer`. If the transfer is interrupted, the bytes received so far are still written, and
+/// the inner result holds the reason.
 async fn receive(body: Incoming, mut writer: BlobWriter) -> Result<(BlobWriter, Result<(), String>)> {
     let (sender, mut pieces) = mpsc::channel::<Bytes>(AHEAD);
     let writing = tokio::task::spawn_blocking(move || {
@@ -232,7 +240,7 @@ async fn pass_on(mut body: Incoming, pieces: mpsc::Sender<Bytes>) -> Result<(), 
             Ok(Some(Err(error))) => return Err(format!("the upload broke off: {error}")),
             Ok(Some(Ok(frame))) => {
                 let Ok(piece) = frame.into_data() else { continue };
-                // The disk does not take it: its own error says why.
+                // The channel is closed only if the disk write failed. The writer task reports that error.
                 if pieces.send(piece).await.is_err() {
                     return Ok(());
                 }
@@ -241,13 +249,13 @@ async fn pass_on(mut body: Incoming, pieces: mpsc::Sender<Bytes>) -> Result<(), 
     }
 }
 
-/// An answer that says where an upload goes on, and how much of it is here.
+/// Adds the headers that give an upload's URL and the range received so far.
 pub fn at(answer: Answer, name: &str, id: &str, size: u64) -> Answer {
     let answer = with(answer, header::LOCATION, &format!("/v2/{name}/blobs/uploads/{id}"));
     with(with(answer, header::RANGE, &format!("0-{}", size.saturating_sub(1))), ID, id)
 }
 
-/// The answer to who has brought a blob.
+/// Builds the 201 response for a completed blob upload.
 pub fn created(name: &str, digest: &Digest) -> Answer {
     let answer = with(answer::bare(StatusCode::CREATED), DIGEST, &digest.to_string());
     with(answer, header::LOCATION, &format!("/v2/{name}/blobs/{digest}"))
@@ -257,10 +265,10 @@ fn unknown() -> Answer {
     answer::refusal(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "there is no such upload: begin it anew")
 }
 
-/// The digest that a request is about.
+/// Parses the `digest` query parameter.
 ///
 /// # Errors
-/// The answer to one that names none.
+/// Returns a 400 response if the parameter is missing or invalid.
 pub fn digest(query: Option<&str>) -> Result<Digest, Answer> {
     let Some(text) = route::parameter(query, "digest") else {
         return Err(answer::refusal(StatusCode::BAD_REQUEST, "DIGEST_INVALID", "an upload ends with its digest"));

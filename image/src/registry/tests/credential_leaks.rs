@@ -1,4 +1,4 @@
-//! Credentials go only to their registry and to the token service that the registry itself names.
+//! Tests that credentials are sent only to their registry and to the token service that the registry itself names.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn token_service() -> Server {
     Server::start(|_| json(200, r#"{"token":"TOKEN"}"#))
 }
 
-/// Starts a registry that requires the password by basic authentication, and then answers with `respond`.
+/// Starts a registry that requires basic authentication, and passes authenticated requests to `respond`.
 fn private(respond: impl Fn(&Request) -> Vec<u8> + Send + 'static) -> Server {
     Server::start(move |request| match request.authorization == password().basic() {
         true => respond(request),
@@ -61,7 +61,7 @@ async fn pull(settings: Settings, Place { reference, credentials }: Place) -> Re
     registries.pull(&store, &Unpacker::InProcess, request, &reporter()).await.map_err(|error| error.to_string())
 }
 
-/// Docker Hub's layout: the token service and the blob storage are other origins than the registry.
+/// Mirrors Docker Hub's setup: the token service and the blob storage are on different origins than the registry.
 #[tokio::test(flavor = "multi_thread")]
 async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
     let (image, tokens) = (image(), token_service());
@@ -116,14 +116,14 @@ async fn redirect_of_the_token_service_drops_the_password() {
     let registry = Server::start(move |_| challenge(realm));
     let error = pull(settings(), place(&registry, password())).await.unwrap_err();
     assert!(error.contains(&format!("redirected the request to {to}")), "{error}");
-    // A 307 asks for the body to be sent again, and the body holds the refresh token.
+    // A 307 redirect asks the client to resend the body, which contains the refresh token.
     let error = pull(settings(), place(&registry, Credentials::IdentityToken("CANARY".into()))).await.unwrap_err();
     assert!(error.contains("307") && !error.contains("CANARY"), "{error}");
     assert!(tokens.requests().iter().any(|request| request.body.contains("CANARY")));
     assert_anonymous(&target);
 }
 
-/// oras-go CVE-2026-48978.
+/// Regression test for oras-go CVE-2026-48978.
 #[tokio::test(flavor = "multi_thread")]
 async fn https_registry_cannot_name_a_plain_http_token_service() {
     let tokens = token_service();
@@ -139,12 +139,12 @@ async fn https_registry_cannot_name_a_plain_http_token_service() {
     let error = answer("https://10.0.0.1/v2/", "tokens.invalid".into()).await.unwrap_err();
     assert!(matches!(error, Error::PlainRealm { .. }), "{error}");
     assert!(tokens.requests().is_empty());
-    // Both are insecure: the registry by the setting, the token service because it is on loopback.
+    // Both hosts count as insecure: the registry by configuration, the token service because it is on loopback.
     let header = answer("https://10.0.0.1/v2/", tokens.address.to_string()).await.unwrap();
     assert_eq!(header.as_deref(), Some("Bearer TOKEN"));
 }
 
-/// oras-go CVE-2026-50151.
+/// Regression test for oras-go CVE-2026-50151.
 #[tokio::test(flavor = "multi_thread")]
 async fn upload_location_on_another_host_gets_no_credentials() {
     let thief = token_service();
@@ -173,7 +173,7 @@ async fn link_header_to_another_host_is_not_followed() {
     assert!(error.contains("goes on elsewhere") && thief.requests().is_empty(), "{error}");
 }
 
-/// containerd CVE-2020-15157.
+/// Regression test for containerd CVE-2020-15157.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_layer_urls_are_not_contacted() {
     let (thief, plain) = (token_service(), image());

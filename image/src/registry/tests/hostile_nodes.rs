@@ -1,4 +1,4 @@
-//! Another node can deliver the bytes of a digest or fail, and do nothing else.
+//! Tests that a hostile node can only deliver the content of the requested digest or fail.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ async fn oversized_layer_is_cut_off() {
     assert!(error.contains("more bytes than its manifest says"), "{error}");
 }
 
-/// CVE-2021-41190.
+/// Regression test for CVE-2021-41190.
 #[tokio::test(flavor = "multi_thread")]
 async fn content_type_cannot_choose_between_two_images_with_one_digest() {
     let plain = image();

@@ -1,4 +1,4 @@
-//! A plain HTTP server on loopback that answers as a test tells it to, and records the requests.
+//! A plain HTTP test server on loopback that sends scripted responses and records the requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -18,7 +18,7 @@ pub struct Request {
     pub body: String,
 }
 
-/// A running server.
+/// A running test server.
 pub struct Server {
     pub address: SocketAddr,
     requests: Arc<Mutex<Vec<Request>>>,
@@ -71,7 +71,7 @@ pub fn json(status: u16, body: &str) -> Vec<u8> {
     response(status, "Content-Type: application/json", body.as_bytes())
 }
 
-/// Builds the response of a server that has `image` under every name.
+/// Builds the response of a server that serves `image` under every name.
 pub fn content(image: &Image, request: &Request) -> Vec<u8> {
     let is_requested = |bytes: &&Vec<u8>| request.target.contains(&format!("/blobs/{}", Digest::of(bytes)));
     let body = [&image.config, &image.layer].into_iter().find(is_requested).unwrap_or(&image.manifest);

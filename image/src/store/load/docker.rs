@@ -1,4 +1,5 @@
-//! `docker save` archives: `manifest.json` names a config and layer tars; there is no manifest, so one is written.
+//! Loads `docker save` archives, whose `manifest.json` lists a config and layer tars for each image. They contain no
+//! image manifest, so one is generated.
 
 use serde::Deserialize;
 
@@ -8,10 +9,10 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, Platform, parse_json, to_json};
 use crate::reference::Reference;
 
-/// The most images and tags, together, in `manifest.json`.
+/// Maximum total number of images and tags in `manifest.json`.
 const NAME_LIMIT: usize = 20_000;
 
-/// One image of `manifest.json`.
+/// One image entry in `manifest.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct SavedImage {
@@ -30,18 +31,18 @@ pub(super) fn saved_images(files: &Files) -> Result<Vec<SavedImage>> {
 }
 
 impl SavedImage {
-    /// The image's id, if its config is in the archive.
+    /// Returns the image ID, or `None` if the image's config is not in the archive.
     pub(super) fn id(&self, files: &Files) -> Option<crate::digest::Digest> {
         files.find(&self.config).map(|file| file.blob.digest)
     }
 
-    /// Its names, as references.
+    /// Parses the image's `RepoTags` as references.
     pub(super) fn names(&self) -> Result<Vec<Reference>> {
         self.repo_tags.iter().flatten().map(|name| name.parse()).collect()
     }
 }
 
-/// All images; each must be for `platform`, if one is given.
+/// Returns all images in the archive. If `platform` is given, every image must match it.
 pub(crate) fn images(files: &Files, platform: Option<&Platform>) -> Result<Vec<Candidate>> {
     saved_images(files)?.iter().map(|saved| image(files, saved, platform)).collect()
 }
@@ -51,7 +52,7 @@ fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Resu
         files.find(name).ok_or_else(|| Error::archive(format!("manifest.json names {name}, which it doesn't have")))
     };
     let config_file = file(&saved.config)?;
-    // The config's file is named after its digest: a name that is one must hold.
+    // The config file is usually named after its digest. If the name is a digest, it must match.
     let stem = saved.config.rsplit('/').next().unwrap_or_default().trim_end_matches(".json");
     if let Ok(expected) = crate::digest::Digest::from_hex(stem) {
         crate::content::verify(
@@ -76,7 +77,7 @@ fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Resu
     let manifest =
         Manifest::new(Descriptor::new(MEDIA_CONFIG, config_file.blob.digest, config_file.blob.size), layers?);
     let bytes = to_json("image manifest", &manifest)?;
-    // Read back, so that the bounds on manifests hold for this one too.
+    // Parse the manifest again to enforce the usual manifest limits.
     let manifest = Manifest::parse("manifest.json", &bytes)?;
     files.candidate(bytes, &manifest, &config, names)
 }

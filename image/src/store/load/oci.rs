@@ -1,4 +1,4 @@
-//! OCI image layouts: `index.json`, which may nest indexes, one manifest a platform.
+//! Loads OCI image layouts. `index.json` may contain nested indexes, with one manifest per platform.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,26 @@ use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, parse_json};
 use crate::reference::Reference;
 
-/// The version of layouts.
+/// The supported `imageLayoutVersion`.
 const VERSION: &str = "1.0.0";
-/// The most manifests looked at.
+/// Maximum number of manifests considered for one image name.
 const MANIFEST_LIMIT: usize = 1000;
-/// containerd's and Docker's annotation with the full name; OCI's may be a bare tag.
+/// The annotation in which containerd and Docker store the full image name. The OCI annotation may hold just a tag.
 pub(crate) const FULL_NAME: &str = "io.containerd.image.name";
 pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
 
-/// The marker of a layout.
+/// The content of the `oci-layout` file.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Marker {
     image_layout_version: String,
 }
 
-/// Checks what marks a layout.
+/// Validates the content of the `oci-layout` file.
 ///
 /// # Errors
-/// [`Error::InvalidDocument`]; [`Error::InvalidArchive`] for a layout of another version.
+/// Returns [`Error::InvalidDocument`] if it is malformed, or [`Error::InvalidArchive`] for an unsupported layout
+/// version.
 pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
     let marker: Marker = parse_json("oci-layout", bytes)?;
     if marker.image_layout_version != VERSION {
@@ -37,10 +38,10 @@ pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// A layout's `index.json`.
+/// Validates the layout version and reads `index.json`.
 ///
 /// # Errors
-/// As [`check_marker`]; [`Error::TooLarge`].
+/// Returns the errors of [`check_marker`], or [`Error::TooLarge`].
 pub(crate) fn index(files: &Files) -> Result<Vec<u8>> {
     check_marker(&files.document("oci-layout")?)?;
     files.document("index.json")
@@ -63,7 +64,7 @@ pub(super) fn images(files: &Files, platform: &Platform) -> Result<Vec<Candidate
     Ok(candidates)
 }
 
-/// The index's entries by name; those without a name are images each.
+/// Groups the index's entries by image name. Each unnamed entry forms a separate group.
 fn grouped(index: Index) -> Result<Vec<(Option<Reference>, Vec<Descriptor>)>> {
     let mut named: BTreeMap<Reference, Vec<Descriptor>> = BTreeMap::new();
     let mut groups = Vec::new();
@@ -87,8 +88,8 @@ fn name(descriptor: &Descriptor) -> Result<Option<Reference>> {
     }
 }
 
-/// The manifests below `descriptor`, without attestations; those of nested indexes that the archive lacks keep their
-/// descriptor, so that their platforms can be named.
+/// Collects the manifests reachable from `descriptor` into `leaves`, skipping attestations. Manifests that a nested
+/// index lists but the archive lacks are included, so that errors can name their platforms.
 fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Vec<Descriptor>) -> Result<()> {
     if leaves.len() >= MANIFEST_LIMIT || depth > NESTING_LIMIT {
         return Err(Error::archive("its indexes nest too deep or have too many manifests"));
@@ -100,7 +101,7 @@ fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Ve
         leaves.push(descriptor.clone());
         return Ok(());
     }
-    // The specification: what an implementation does not know is no error.
+    // The OCI specification says that an unknown media type is not an error.
     if !descriptor.is_index() {
         return Ok(());
     }
@@ -109,7 +110,8 @@ fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Ve
     index.manifests.iter().try_for_each(|nested| flatten(files, nested, depth + 1, leaves))
 }
 
-/// The first image that runs on `platform`. A manifest's platform is its descriptor's, else its config's.
+/// Returns the first image that runs on `platform`. A manifest's platform comes from its descriptor, or else from its
+/// config.
 fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platform: &Platform) -> Result<Candidate> {
     let mut available = Vec::new();
     for leaf in leaves {
@@ -142,7 +144,7 @@ fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platfor
     Err(Error::NoPlatform { image, wanted: platform.to_string(), available })
 }
 
-/// `docker save` writes both forms; where the layout has no names, `manifest.json` has.
+/// Takes image names from `manifest.json` if the OCI layout lacks them. `docker save` writes both formats.
 fn name_from_docker(files: &Files, candidates: &mut [Candidate]) -> Result<()> {
     if !files.has("manifest.json") || candidates.iter().all(|candidate| !candidate.names.is_empty()) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! What a build has made as an archive, though it is none of the node's images.
+//! Writes the result of a build as an archive, without adding it to the node's images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -13,11 +13,11 @@ use crate::reference::Reference;
 use crate::store::{Image, Store};
 
 impl Store {
-    /// Writes what [`Store::assemble`] has made, under `names`; returns the digest that readers find under them. Of several images, one a
-    /// platform, that is their index; who knows of no indexes finds the first image. The layers must be held.
+    /// Writes images created by [`Store::assemble`] to an archive under `names`, and returns the digest that the names
+    /// resolve to.
     ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// For several images, one per platform, that is the digest of their index. Readers without index support see only
+    /// the first image. The caller must hold leases on the layers.
     pub fn save_built(&self, images: &[Image], names: &[Reference], writer: impl Write) -> Result<Digest> {
         let tags: BTreeSet<String> = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
         let (mut blobs, mut saved, mut leases) = (BTreeMap::new(), Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! `depends_on`.
+//! Tests for `depends_on`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::orchestrator::dependencies::{Verdict, verdict};
 use crate::state::Command;
 use crate::world::{STACK, World, dependency, node, replicas, rolling, service, stack};
 
-/// `web` depends on `db`.
+/// Builds a cluster in which `web` has this dependency on `db`.
 fn app(dependency: Dependency) -> World {
     let mut web = service("web");
     web.depends_on.insert("db".into(), dependency);
@@ -160,7 +160,7 @@ fn a_stack_starts_in_order_and_goes_in_reverse_order() {
     assert!(world.state.services.is_empty());
 }
 
-/// `web`, three times, whose every version needs `migrate` to have run.
+/// Builds a stack with three `web` replicas, each version of which requires `migrate` to complete first.
 fn release(version: &str, update: UpdateConfig) -> Stack {
     let done = dependency(DependencyCondition::ServiceCompletedSuccessfully);
     let mut specs = ["migrate", "web"].map(|key| rolling(key, |config| *config = update));
@@ -177,7 +177,7 @@ fn images(world: &World) -> Vec<String> {
     serving.map(|task| task.spec.container.image.clone()).collect()
 }
 
-/// The first version runs, the second is declared, and its migration is under way.
+/// Builds a cluster in which the first version is running, the second is deployed, and its migration is in progress.
 fn migrating(update: UpdateConfig) -> World {
     let mut world = World::new(2);
     for version in ["one", "two"] {
@@ -222,7 +222,7 @@ fn a_migration_that_fails_stops_the_release_before_it_begins() {
         world.finish();
         let update = world.service("web").update.clone().unwrap();
         assert_eq!((update.state, images(&world)), (expected, vec!["one".to_owned(); 3]), "{}", update.message);
-        // The same again tries again, and goes on where it stood.
+        // Deploying the same stack again retries the migration and resumes the update.
         world
             .up_with(release("two", UpdateConfig { failure_action: action, ..UpdateConfig::default() }), |apply| {
                 apply.start_stopped = true
@@ -329,7 +329,8 @@ fn what_has_begun_does_not_wait_again() {
     let mut world = migrating(UpdateConfig::default());
     world.end(&world.live("migrate")[0], TaskState::Complete, 0);
     world.finish();
-    // The next migration is under way, and a node goes: its tasks are of a version that has begun.
+    // A node goes down during the next migration. Its tasks belong to a version that has already started, so they are
+    // replaced without waiting.
     let mut next = release("three", UpdateConfig::default());
     next.services.retain(|spec| spec.key() == "migrate");
     world.up(next).unwrap();

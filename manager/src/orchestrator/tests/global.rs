@@ -1,4 +1,4 @@
-//! One task on every node that fits.
+//! Tests for global services, which run one task on every eligible node.
 
 use std::collections::BTreeSet;
 

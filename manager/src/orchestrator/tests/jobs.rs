@@ -1,4 +1,4 @@
-//! Tasks that end.
+//! Tests for jobs.
 
 use model::{NodeState, RestartCondition, ServiceMode, ServiceSpec, Task, TaskState};
 use proptest::prelude::*;
@@ -93,7 +93,7 @@ fn a_job_that_never_ends_is_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever fails or succeeds in whatever order, no more run than may, and none is done more often than asked.
+    /// For any order of successes and failures, the job never exceeds its concurrency limit or its total completions.
     #[test]
     fn limits_hold(most in 1..4u32, total in 0..8u32, ends in proptest::collection::vec(any::<(u8, bool)>(), 0..40)) {
         let mode = ServiceMode::ReplicatedJob { max_concurrent: most, total_completions: total };

@@ -1,4 +1,4 @@
-//! From services to tasks, in a closed loop with agents that do what they are told.
+//! Orchestrator tests, run in a closed loop with simulated agents.
 
 mod depends;
 mod global;

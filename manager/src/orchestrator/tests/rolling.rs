@@ -1,4 +1,4 @@
-//! Tasks give way one after the other.
+//! Tests for rolling updates.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::state::{Command, Event, Refusal};
 use crate::world::{World, node, replicas, rolling, stack};
 
-/// In nanoseconds.
+/// One day in nanoseconds.
 const DAY: i64 = 86_400_000_000_000;
 
 fn web(count: u32, change: impl FnOnce(&mut UpdateConfig)) -> World {
@@ -42,13 +42,13 @@ fn of(world: &World, image: &str) -> usize {
     world.live("web").iter().filter(|task| task.spec.container.image == image && task.status.serves()).count()
 }
 
-/// A user has it go back.
+/// Rolls `web` back as a user would.
 fn back(world: &mut World) -> Result<Vec<Event>, Refusal> {
     let service = world.service("web").clone();
     world.entry([Command::RollbackService { service: service.id, failed: None, seen: service.meta.version }])
 }
 
-/// Plans and agents step by step; after each what `check` sees.
+/// Alternates between the reconcilers and the agents until the state converges, calling `check` after each step.
 fn steps(world: &mut World, mut check: impl FnMut(&World)) {
     for _ in 0..200 {
         let before = world.state.version;
@@ -136,14 +136,14 @@ fn what_fails_pauses_and_takes_no_old_task_with_it() {
         );
         world.converge();
         assert_eq!(of(&world, "orca/demo"), 3, "the old ones go on");
-        // Another spec goes on from there.
+        // A new spec resumes the update.
         world.update("web", |spec| image(spec, "good"));
         world.finish();
         assert_eq!((of(&world, "good"), state(&world)), (3, UpdateState::Completed));
     }
 }
 
-/// By the same spec again (`service update` without a flag), and by the same file.
+/// Resumes both with the same spec (`service update` without flags) and by redeploying the same file.
 #[test]
 fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
     for (by_file, failure) in [
@@ -158,7 +158,7 @@ fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
         fail(&mut world, failure);
         world.settle();
         assert_eq!(state(&world), UpdateState::Paused);
-        // The image is there by now.
+        // The image is available now.
         let same = stack([world.service("web").spec.clone()]);
         match by_file {
             true => drop(world.up_with(same, |apply| apply.start_stopped = true).unwrap()),
@@ -181,7 +181,7 @@ fn an_image_that_vanishes_midway_leaves_the_rest_as_it_was() {
     {
         let mut world = web(3, |update| update.failure_action = action);
         world.update("web", |spec| image(spec, "other"));
-        // The first has it yet; of the next ones neither a node nor the registry does.
+        // The first task still gets the image. For the next task, neither the node nor the registry has it.
         let next = loop {
             world.settle();
             let is_next = |task: &Task| task.spec.container.image == "other" && task.status.state < TaskState::Ready;
@@ -413,7 +413,7 @@ fn no_clock_makes_the_watch_over_new_tasks_shorter() {
         fail(&mut world, TaskState::Failed);
         world.finish();
         assert_eq!((of(&world, "orca/demo"), state(&world)), (1, UpdateState::RollbackCompleted), "{jump}");
-        // Tasks that seem to come from tomorrow are not taken for those of an update of today.
+        // Tasks with timestamps in the future must not be mistaken for tasks of the current update.
         let old = world.live("web").remove(0);
         world.report(&old, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = 3);
         world.update("web", |spec| image(spec, "next"));
@@ -423,7 +423,7 @@ fn no_clock_makes_the_watch_over_new_tasks_shorter() {
     }
 }
 
-/// What may happen while updates go on.
+/// A random event during an update.
 #[derive(Debug, Clone)]
 enum Move {
     Image(u8),
@@ -477,7 +477,8 @@ fn make(world: &mut World, step: Move) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// The state's invariants are checked after each entry; the cores decide nothing that it refuses; in the end all is as declared.
+    /// Checks that the state's invariants hold after each entry, that the state machine rejects no reconciler command,
+    /// and that the service finally matches its spec.
     #[test]
     fn whatever_happens_meanwhile_ends_as_declared(
         order in prop_oneof![Just(UpdateOrder::StopFirst), Just(UpdateOrder::StartFirst)],
@@ -494,7 +495,7 @@ proptest! {
         for number in 1..3 {
             make(&mut world, Move::Drain(number, false));
         }
-        // A last change, that nothing disturbs.
+        // Apply a final update without interference.
         world.update("web", |spec| image(spec, "last"));
         world.finish();
         let count = world.service("web").spec.mode.slots().unwrap() as usize;

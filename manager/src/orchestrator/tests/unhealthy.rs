@@ -1,4 +1,4 @@
-//! Tasks that were ended as their health check had failed.
+//! Tests for tasks that were stopped because their health check failed.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn always() -> RestartPolicy {
     RestartPolicy { condition: RestartCondition::Always, ..RestartPolicy::default() }
 }
 
-/// The task that runs is ended after so many seconds.
+/// Reports the running task as stopped for being unhealthy after it ran for `seconds`.
 fn ail(world: &mut World, seconds: u32) -> Task {
     let task = world.live("web").remove(0);
     let ended = container(ContainerPhase::Exited, Health::Unhealthy);

@@ -1,6 +1,6 @@
-//! The room once more on openraft's simulated runtime: the same files, compiled against another [`runtime`], another [`writer`] and
-//! another [`network`]. Log, records, raft snapshots, messages and the replicated state are the real ones; threads, clocks and
-//! sockets are not there, so that a seed decides everything (ADR 26).
+//! The `raft` module compiled a second time for openraft's simulated runtime, with a different [`runtime`], [`writer`]
+//! and [`network`]. The log, records, snapshots, messages and replicated state are the real ones. There are no real
+//! threads, clocks or sockets, so a seed determines the entire run (ADR 26).
 #![allow(dead_code, reason = "what starts and serves a real member has no use here")]
 #![allow(clippy::duplicate_mod, reason = "that is what it is for")]
 

@@ -1,4 +1,5 @@
-//! Messages between simulated members, in the form that they have on the wire: late, lost, or kept back by a cut.
+//! Simulated network between Raft members. Messages use the real wire encoding and can be delayed, dropped or blocked
+//! by a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -31,27 +32,27 @@ use super::wire::{
 };
 use crate::error::RecordFlaw;
 
-/// Who is there and who hears whom.
+/// The state of the simulated network: running members, partitions and fault settings.
 pub struct State {
     pub members: BTreeMap<u64, Member>,
-    /// From whom nothing comes to whom.
+    /// Blocked links, as `(from, to)` pairs.
     pub cut: BTreeSet<(u64, u64)>,
     pub random: Random,
-    /// In percent.
+    /// Probability that a message is dropped, in percent.
     pub lost: u64,
-    /// In percent, too.
+    /// Probability that a message gets a long delay, in percent.
     pub slow: u64,
-    /// Bytes of entries that a link carries in a millisecond; 0: as many as there are.
+    /// Link bandwidth for entries, in bytes per millisecond. 0 means unlimited.
     pub speed: usize,
-    /// Nobody writes any more.
+    /// Whether the clients have stopped writing.
     pub is_quiet: bool,
-    /// Nothing breaks any more.
+    /// Whether fault injection has ended.
     pub is_healed: bool,
-    /// How many changes of the members were acknowledged.
+    /// Number of acknowledged membership changes.
     pub changes: u64,
 }
 
-/// A member whose power is on.
+/// A running member of the simulated group.
 #[derive(Clone)]
 pub struct Member {
     pub raft: OpenRaft,
@@ -59,7 +60,7 @@ pub struct Member {
     pub snapshots: Arc<SnapshotStore>,
 }
 
-/// The network; clones share it.
+/// A handle to the simulated network. Clones refer to the same network.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<State>>);
 
@@ -74,7 +75,7 @@ impl Network {
         self.0.lock().unwrap()
     }
 
-    /// One way of a message; `None`: it is lost.
+    /// Simulates the one-way delivery of a message. Returns `None` if the message is dropped.
     async fn pass(&self, from: u64, to: u64) -> Option<()> {
         let (delay, lost) = {
             let mut state = self.state();
@@ -87,7 +88,7 @@ impl Network {
     }
 }
 
-/// One member's way to the others.
+/// The factory that creates one member's clients for its peers.
 pub struct Connector {
     pub id: u64,
     pub network: Network,
@@ -111,13 +112,13 @@ fn unreachable(reason: impl ToString) -> RPCError<Types> {
     Unreachable::from_string(reason).into()
 }
 
-/// What the other side reads.
+/// Encodes and decodes `message`, returning the value that the receiver would see.
 fn read<M: Message + Default, T: TryFrom<M, Error = RecordFlaw>>(message: M) -> T {
     record::decode::<M>(&message.encode_to_vec()).unwrap().try_into().unwrap()
 }
 
 impl Peer {
-    /// Asks the other member. The question arrives even if nobody waits for the answer any more.
+    /// Sends a request to the peer. The request is still delivered if the caller stops waiting for the response.
     async fn ask<A: Send + 'static, F: Future<Output = Option<A>> + Send + 'static>(
         &self,
         patience: Duration,
@@ -150,7 +151,7 @@ impl RaftNetworkV2<Types> for Peer {
         let message = AppendMessage::from(request);
         let bytes = message.encoded_len();
         let patience = if is_heartbeat { option.soft_ttl() } else { patience(bytes) };
-        // What is given up while it is sent never arrives.
+        // A request that times out while being sent never arrives.
         let speed = self.network.state().speed;
         if let Some(takes) = bytes.checked_div(speed) {
             let sent = Runtime::timeout(patience, Runtime::sleep(Duration::from_millis(takes as u64))).await;

@@ -1,5 +1,5 @@
-//! Seeds with crashes, cuts, lost and late messages: no acknowledged write is lost, a term has one leader, and in the end every
-//! member has the same state.
+//! Seeded Raft simulations with crashes, partitions, and dropped or delayed messages. They check that no acknowledged
+//! write is lost, each term has at most one leader, and all members converge to the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -28,22 +28,22 @@ use crate::raft::member;
 use crate::state::{Command, Entry, IdSource, State, codec};
 use crate::store::replica::{Shared, StateReplica};
 
-/// How long things break.
+/// Duration of the fault injection phase.
 const CHAOS: Duration = Duration::from_secs(12);
-/// With fewer writes than this a run shows little.
+/// A run needs more acknowledged writes than this to be meaningful.
 const ENOUGH: usize = 50;
-/// How long members may take to agree afterwards.
+/// Maximum time for the members to converge after the faults end.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How often one looks who leads.
+/// Interval between checks for the current leader.
 const LOOK: Duration = Duration::from_millis(20);
 const CLIENTS: u64 = 3;
-/// How many are tried, unless `SEEDS` says another number.
+/// Number of seeds to run, unless the `SEEDS` environment variable overrides it.
 const SEEDS: u64 = 40;
 
-/// Machines that are no members in the beginning.
+/// Number of hosts that are not members initially.
 const SPARES: u64 = 3;
 
-/// A member's machine: what is on its disk stays when the power goes.
+/// A simulated machine. Its disk contents survive a power failure.
 struct Host {
     id: u64,
     dir: tempfile::TempDir,
@@ -57,7 +57,7 @@ impl Host {
         let log = Log::open(self.dir.path(), sealer).unwrap();
         let shared = Arc::new(Shared::default());
         let machine = Machine::new(Box::new(StateReplica::new(shared.clone(), api::levels::LEVEL)), snapshots.clone());
-        // As members are, but that they write raft snapshots more often.
+        // The production configuration, but with more frequent snapshots.
         let config = Config {
             enable_tick: true,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(60),
@@ -73,7 +73,7 @@ impl Host {
         self.on = Some((log, raft, shared));
     }
 
-    /// How it stands, for messages.
+    /// Describes the host's Raft state, for failure messages.
     fn shown(&self) -> String {
         let Some((_, raft, _)) = &self.on else { return format!("{} is off", self.id) };
         let metrics = raft.metrics();
@@ -90,7 +90,7 @@ impl Host {
     }
 }
 
-/// Who has led in each term.
+/// The leader seen in each term.
 #[derive(Default)]
 struct Leaders(BTreeMap<u64, u64>);
 
@@ -121,7 +121,7 @@ async fn write(raft: &OpenRaft, command: Command) -> bool {
     matches!(written, Ok(Ok(response)) if matches!(response.data, Reply::Applied(_)))
 }
 
-/// What a client writes, and under which name.
+/// Returns a unique config name and the command that creates that config.
 fn config(client: u64, count: u64) -> (String, Command) {
     let name = format!("config-{client}-{count}");
     let spec = ConfigSpec { name: name.clone(), labels: BTreeMap::new(), stack: None, data: vec![1], template: false };
@@ -129,7 +129,7 @@ fn config(client: u64, count: u64) -> (String, Command) {
     (name, Command::CreateConfig { spec: Box::new(spec), ids })
 }
 
-/// Writes configs, now and then many at once, and notes those that were acknowledged.
+/// Creates configs in a loop, sometimes several concurrently, and records the acknowledged ones.
 async fn client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<String>>>) {
     for first in (0u64..).step_by(SIBLINGS) {
         let pause = network.state().random.millis(5, 60);
@@ -152,8 +152,9 @@ async fn client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<Strin
     }
 }
 
-/// An operator who has managers join, be promoted, be demoted and leave, one after the other, whatever breaks meanwhile. As with real
-/// ones, who has left does not come back under its number, a leader that is to go hands over first, and demoted ones leave the group.
+/// Simulates an operator who adds, promotes, demotes and removes managers one at a time during the faults. As in
+/// production, a removed member never reuses its Raft ID, a leader transfers leadership before it leaves, and demoted
+/// members leave the group.
 async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
     loop {
         let pause = network.state().random.millis(50, 500);
@@ -181,7 +182,7 @@ async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
                     group::remove(&leader, voter).await.is_ok()
                 }
                 (7, Some(voter), _) if voter != own => {
-                    // Whether it does is seen by who leads then.
+                    // The outcome shows up in the next leader check.
                     let _ = leader.trigger().transfer_leader(voter).await;
                     false
                 }
@@ -193,7 +194,7 @@ async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// The power goes at once, whatever these were about to write.
+/// Cuts power to all `hosts` simultaneously. Pending writes are lost.
 async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Network) {
     let mut ended = Vec::new();
     for host in hosts {
@@ -204,7 +205,7 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
         }
     }
     for raft in ended {
-        // It may have ended by itself when its disk was gone.
+        // Raft may have stopped already because its disk was closed.
         let _ = raft.shutdown().await;
     }
 }
@@ -212,23 +213,23 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
 async fn break_something(hosts: &mut [Host], network: &Network, random: &mut Random) {
     let (one, other) = (random.below(hosts.len() as u64) + 1, random.below(hosts.len() as u64) + 1);
     match random.below(8) {
-        // One is cut off.
+        // Isolate one member.
         0 => {
             let all = (1..=hosts.len() as u64).flat_map(|id| [(one, id), (id, one)]);
             network.state().cut.extend(all);
         }
-        // One is not heard by another.
+        // Block one direction of a link.
         1 | 2 => {
             network.state().cut.insert((one, other));
         }
         3 | 4 => network.state().cut.clear(),
         5 | 6 => cut_power(hosts.iter_mut().filter(|host| host.id == one), network).await,
-        // The power of the whole house.
+        // Cut power to all hosts.
         _ => cut_power(hosts.iter_mut(), network).await,
     }
 }
 
-/// So many members of one group, and machines that are to join it.
+/// Starts a group of `count` members, plus `spares` hosts that can join later.
 async fn form(network: &Network, count: u64, spares: u64) -> Result<Vec<Host>, String> {
     let dir = || tempfile::tempdir_in("/dev/shm").unwrap();
     let mut hosts: Vec<Host> = (1..=count + spares).map(|id| Host { id, dir: dir(), on: None }).collect();
@@ -245,7 +246,7 @@ fn bootstrap() -> Command {
     Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) }
 }
 
-/// Writes and changes of members that were acknowledged.
+/// Runs one simulation. Returns the numbers of acknowledged writes and membership changes.
 async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     let mut random = Random::new(seed);
     let network = Network::new(random.word());
@@ -267,7 +268,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     }
     Runtime::spawn(operate(network.clone(), count + 1..=count + SPARES));
     let mut elapsed = Duration::ZERO;
-    // Where faults leave no majority for most of the time, there are more of them until enough was written among them.
+    // If the faults prevented a quorum most of the time, extend the fault phase until enough writes have succeeded.
     while elapsed < CHAOS || elapsed < 5 * CHAOS && acknowledged.lock().unwrap().len() <= ENOUGH {
         Runtime::sleep(LOOK).await;
         elapsed += LOOK;
@@ -289,7 +290,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
         let names = acknowledged.lock().unwrap().clone();
         let members = leader(&network).map(|leader| members(&leader)).unwrap_or_default();
         let states: Vec<Arc<State>> = hosts.iter().filter(|host| members.contains(&host.id)).map(Host::state).collect();
-        // Once it is seen that writing goes on, all are left to agree on what was written.
+        // Once writes are succeeding again, stop the clients and let the members converge.
         network.state().is_quiet |= names.len() > before + 5;
         if network.state().is_quiet && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
             let digests: BTreeSet<Vec<u8>> = states.iter().map(|state| codec::encode_state(state)).collect();
@@ -307,7 +308,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     Err(format!("the members do not come to one state that goes on ({written} writes since): {}", members.join("; ")))
 }
 
-/// Who is in the group, with a vote or without.
+/// Returns the IDs of all voters and learners.
 fn members(raft: &OpenRaft) -> BTreeSet<u64> {
     raft.voter_ids().chain(raft.learner_ids()).collect()
 }
@@ -333,7 +334,7 @@ fn acknowledged_writes_are_never_lost_and_members_agree() {
         assert!(written > ENOUGH, "seed {seed}: only {written} writes");
         changes
     };
-    // Two processors share them.
+    // Split the seeds between two threads.
     let share = |first: u64| (first..seeds).step_by(2).map(changes).sum::<u64>();
     let all = std::thread::scope(|scope| {
         let other = scope.spawn(|| share(1));
@@ -342,7 +343,7 @@ fn acknowledged_writes_are_never_lost_and_members_agree() {
     assert!(all > 4 * seeds, "only {all} changes of members");
 }
 
-/// A group on a network where nothing is late or lost, and who leads it.
+/// Starts a group on a fault-free network. Returns the network, the hosts and the leader.
 async fn calm(count: u64, spares: u64) -> (Network, Vec<Host>, OpenRaft) {
     let network = Network::new(1);
     network.state().lost = 0;
@@ -362,7 +363,7 @@ fn cut_off(network: &Network, id: u64) {
     network.state().cut.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
 }
 
-/// It goes on believing that it leads, and who reads there would be told what was.
+/// A partitioned leader still considers itself the leader, so reads from it would be stale.
 #[test]
 fn a_leader_that_is_cut_off_is_not_confirmed() {
     Runtime::with_seed(1).block_on(async {
@@ -375,7 +376,7 @@ fn a_leader_that_is_cut_off_is_not_confirmed() {
     });
 }
 
-/// It asks all the while whether it would be elected, and its term is still that of the others.
+/// A partitioned member only sends pre-votes, so its term stays the same as that of the other members.
 #[test]
 fn a_member_that_was_cut_off_comes_back_without_an_election() {
     Runtime::with_seed(1).block_on(async {
@@ -392,7 +393,7 @@ fn a_member_that_was_cut_off_comes_back_without_an_election() {
     });
 }
 
-/// Whether it ends or is demoted, a leader has another one lead first.
+/// A leader transfers leadership before it shuts down or is demoted.
 #[test]
 fn the_next_leader_leads_before_an_election_could_begin() {
     Runtime::with_seed(1).block_on(async {
@@ -405,7 +406,7 @@ fn the_next_leader_leads_before_an_election_could_begin() {
                     cut_power(hosts.iter_mut().filter(|host| host.id == id), &network).await;
                 }
                 let next = leader(&network).unwrap();
-                // It takes writes once most have heard it.
+                // The new leader accepts writes once a quorum has acknowledged it.
                 while !write(&next, config(0, id).1).await {
                     Runtime::sleep(Duration::from_millis(1)).await;
                 }
@@ -422,7 +423,7 @@ fn the_next_leader_leads_before_an_election_could_begin() {
     });
 }
 
-/// openraft lets it lead on for a moment, and its assertions fail if it does.
+/// openraft keeps a removed leader in office briefly, and fails an assertion if that leader changes the membership.
 #[test]
 fn a_leader_that_is_out_of_the_group_changes_nothing() {
     Runtime::with_seed(1).block_on(async {
@@ -434,7 +435,7 @@ fn a_leader_that_is_out_of_the_group_changes_nothing() {
     });
 }
 
-/// A leader of an earlier release that went away amid a change has left it so.
+/// A leader from an earlier release could leave a joint configuration behind if it crashed during a membership change.
 #[test]
 fn a_group_between_two_goes_on_as_the_later_one() {
     Runtime::with_seed(1).block_on(async {
@@ -451,7 +452,7 @@ fn a_group_between_two_goes_on_as_the_later_one() {
     });
 }
 
-/// To send it takes longer than a heartbeat may.
+/// Sending the entry takes longer than the heartbeat timeout.
 #[test]
 fn a_large_entry_goes_over_a_slow_link() {
     Runtime::with_seed(1).block_on(async {
@@ -487,7 +488,7 @@ fn a_raft_snapshot_may_take_long_but_not_stand_still() {
     });
 }
 
-/// Neither with a vote for who does not answer, nor without that of who does.
+/// An unreachable learner is not promoted, and a reachable voter is not removed if the quorum depends on it.
 #[test]
 fn no_change_of_members_costs_the_majority() {
     Runtime::with_seed(1).block_on(async {
@@ -514,7 +515,7 @@ fn one_seed_is_one_run() {
     assert_eq!(run(7), run(7));
 }
 
-/// Without this the other tests might not notice anything.
+/// Checks that the simulation is able to detect lost writes at all.
 #[test]
 fn a_log_that_acknowledges_before_it_has_written_is_noticed() {
     HASTY.set(true);

@@ -1,5 +1,5 @@
-//! The log's writer without a thread. The file is a real one; what is late is the virtual fsync, and what is queued when the power
-//! goes is lost.
+//! Simulated log writer that needs no thread. The file is real, but fsync latency is virtual, and queued writes are
+//! lost on a power failure.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::error::Error;
 
 const FSYNC: Duration = Duration::from_micros(700);
 
-/// How long a broken writer takes besides.
+/// Extra delay between the early acknowledgement and the write in the deliberately broken writer.
 const LATE: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// A broken writer says that entries are on disk before they are.
+    /// Injects a bug: the writer acknowledges entries before they are on disk.
     pub static HASTY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The writer's queue.
+/// A handle for queueing writes to the simulated log writer.
 pub struct Writer {
     disk: Arc<Disk>,
     queue: mpsc::UnboundedSender<Write>,
@@ -40,7 +40,7 @@ impl Writer {
         self.queue.send(write).map_err(|_| std::io::Error::other("the power is off"))
     }
 
-    /// The power goes.
+    /// Simulates a power failure.
     pub async fn stop(&self) {
         self.disk.close();
     }

@@ -1,4 +1,5 @@
-//! Addresses that nodes claim for standalone containers: the first to ask has one, if nobody else has it (ADR 40).
+//! Static IP reservations (claims) that nodes make for standalone containers. A free address goes to the first node
+//! that requests it (ADR 40).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,14 +9,14 @@ use model::{AddressClaim, ClaimVerdict, Network, NetworkId, Node, NodeId};
 use super::claims::fixed_addresses;
 use super::{BRIDGE, Draft};
 
-/// Most claims of one node on one network: each is a route on all others.
+/// Maximum number of claims by one node on one network. Each claim is a route on all other nodes.
 const MOST: usize = 1024;
-/// Claims of all nodes on one network. Every session holds a route for each.
+/// Maximum number of claims by all nodes on one network. Every session holds a route for each claim.
 const NETWORK_CLAIMS_MAX: usize = 2048;
 
 impl Draft<'_> {
-    /// Takes what a node says: all of its own claims, and its answers to those of others. Nothing of it is refused, as that would
-    /// end its session.
+    /// Applies a node's report, which lists all of that node's claims and its responses to other nodes' claims. Never
+    /// fails, because an error would end the node's session.
     pub(super) fn hear_claims(&mut self, node: NodeId, said: &[AddressClaim]) {
         let claimed = self.state.networks.values().filter(|network| !network.claims.is_empty());
         let ids = claimed.map(|network| network.id).chain(said.iter().map(|claim| claim.network));
@@ -34,7 +35,7 @@ impl Draft<'_> {
         claims.retain_mut(|known| {
             let word = said.iter().find(|word| (word.node, word.address) == (known.node, known.address));
             if known.node == node {
-                // With another ticket it asks anew for what it was not given.
+                // A new ticket means that the node is retrying a claim that was not granted.
                 let Some(word) = word.filter(|word| known.is_granted() || word.ticket == known.ticket) else {
                     return false;
                 };
@@ -60,7 +61,8 @@ impl Draft<'_> {
             if is_inside && own.len() < MOST && claims.len() < NETWORK_CLAIMS_MAX && own.insert(word.address) {
                 let verdict = match (self.holder(network, word.address, node), network.lessee_of(word.address)) {
                     (Some(holder), _) => ClaimVerdict::Taken(holder),
-                    // It gives addresses out without asking, so it alone knows whether this one is free.
+                    // The node that owns the address block allocates from it locally, so only that node knows whether
+                    // the address is free.
                     (None, Some(lessee)) if lessee != node => ClaimVerdict::Open,
                     (None, _) => ClaimVerdict::Granted,
                 };
@@ -70,7 +72,7 @@ impl Draft<'_> {
         claims
     }
 
-    /// Who has an address that a node asks for, as far as managers know.
+    /// Describes the current user of `address`, as far as the managers know. Claims by `requester` are ignored.
     fn holder(&self, network: &Network, address: IpAddr, asker: NodeId) -> Option<String> {
         if network.spec.ipam.reserved().any(|reserved| reserved == address) {
             return Some("the network itself".into());
@@ -81,7 +83,7 @@ impl Draft<'_> {
                 return Some(format!("service {}", service.spec.name));
             }
         }
-        // Its service may want another one by now.
+        // A task keeps its static address even if its service now specifies a different one.
         let mut tasks = self.state.addressed_tasks();
         if let Some(task) = tasks.find(|task| fixed_addresses(&task.spec.network).any(|held| held == address)) {
             return Some(format!("task {}", task.name));
@@ -90,7 +92,7 @@ impl Draft<'_> {
         Some(self.claimant(claim))
     }
 
-    /// Whose a claim is, in words.
+    /// Describes the container and node that own a claim, for error messages.
     pub(super) fn claimant(&self, claim: &AddressClaim) -> String {
         self.on_node(&format!("container {}", claim.container), claim.node)
     }

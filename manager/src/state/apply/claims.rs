@@ -1,4 +1,5 @@
-//! What a service refers to must exist; what it claims for itself (ports, fixed addresses) nobody else may have.
+//! Reference and conflict checks for services. Referenced objects must exist, and published ports and static IP
+//! addresses must not be in use by anything else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +11,7 @@ use model::{
 
 use super::{Draft, Refusal};
 
-/// Why a service would run twice that must not.
+/// Returns the reason why a singleton's spec would run two containers at the same time, if it would.
 fn not_alone(spec: &ServiceSpec) -> Option<&'static str> {
     let starts_first =
         |config: &Option<model::UpdateConfig>| config.is_some_and(|c| c.order == UpdateOrder::StartFirst);
@@ -26,7 +27,7 @@ fn not_alone(spec: &ServiceSpec) -> Option<&'static str> {
 }
 
 impl Draft<'_> {
-    /// Checks one service's spec against networks, secrets and configs.
+    /// Validates a service spec, including its references to networks, secrets and configs.
     pub(super) fn check_service(&self, spec: &ServiceSpec) -> Result<(), Refusal> {
         super::replicas::check_replicas(spec)?;
         let slots = spec.mode.slots();
@@ -59,10 +60,10 @@ impl Draft<'_> {
         self.check_contents(spec)
     }
 
-    /// By its key in the mesh a node is told from the others: whoever had another one's would be sent what is for that
-    /// one.
+    /// Rejects a WireGuard key that belongs to another node. The key identifies a node in the mesh, so a duplicate
+    /// would receive the other node's traffic.
     pub(super) fn check_mesh(&self, id: NodeId, description: &NodeDescription) -> Result<(), Refusal> {
-        // Managers that keep no history do not look.
+        // Managers below feature level 1 do not perform this check.
         let Some(end) = description.mesh.filter(|_| self.state.keeps_history()) else { return Ok(()) };
         let has_it = |node: &&Node| {
             node.id != id && !node.key.is_empty() && node.description.mesh.is_some_and(|other| other.key == end.key)
@@ -73,7 +74,7 @@ impl Draft<'_> {
     }
 
     fn check_attachments(&self, spec: &ServiceSpec) -> Result<(), Refusal> {
-        // The node's own networks are its agent's to know.
+        // Node-local networks are known only to the node's agent.
         for attachment in spec.network.attachments().iter().filter(|attachment| !attachment.local) {
             let Some(network) = self.state.network_named(&attachment.network) else {
                 return Err(Refusal::NotFound { kind: "network", name: attachment.network.clone() });
@@ -88,7 +89,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A published port leads by way of the host.
+    /// Rejects published ports on a service whose networks all bypass the host (macvlan or ipvlan), because published
+    /// ports are forwarded by the host.
     fn check_way_in(&self, spec: &ServiceSpec) -> Result<(), Refusal> {
         let attachments = spec.network.attachments();
         let known = |name: &str| self.state.network_named(name).is_some_and(|network| network.spec.is_elsewhere());
@@ -102,7 +104,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Checks what a service claims once the whole stack is in the draft, so that services may swap ports in one application.
+    /// Checks a service's ports and static addresses for conflicts. Call this after the whole stack is in the draft, so
+    /// that services can swap ports in one deployment.
     pub(super) fn check_claims(&self, name: &str) -> Result<(), Refusal> {
         let Some(service) = self.state.service_named(name) else { return Ok(()) };
         self.check_ports(service)?;
@@ -123,15 +126,16 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A published port belongs to one service, unless both bind different addresses, are on different nodes, or one has no containers.
+    /// Checks that no other service publishes the same port. Two services may share a port if they bind different
+    /// addresses, are pinned to different nodes, or one has no containers.
     fn check_ports(&self, service: &Service) -> Result<(), Refusal> {
         if !service.wants_containers() {
             return Ok(());
         }
-        // Managers of the release before know neither nodes apart nor that 0.0.0.0 is all addresses.
+        // Below feature level 2, managers neither distinguish nodes nor treat 0.0.0.0 as all addresses.
         let is_exact = self.state.is_at(2);
         let clash = |held: &PortSpec, port: &PortSpec| clash(held, port, is_exact);
-        // Who has each already. They are found by number: a service may have thousands, and so may the others.
+        // The current holder of each port. Ports are looked up by number, because each service may have thousands.
         let ports = &service.spec.ports;
         let mut holders: Vec<Option<&Service>> = vec![None; ports.len()];
         let mut wanted: BTreeMap<(Protocol, u16), Vec<usize>> = BTreeMap::new();
@@ -173,7 +177,8 @@ pub(super) fn fixed_addresses(network: &NetworkMode) -> impl Iterator<Item = IpA
     attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address))
 }
 
-/// Ports that the spec names, and those given to the service, which count as long as the spec asks for them.
+/// Returns the ports in the spec (`false`) and the allocated ports (`true`). An allocated port only counts while the
+/// spec still requests it.
 fn held_ports(service: &Service) -> impl Iterator<Item = (&PortSpec, bool)> {
     let given = service.endpoint.ports.iter().map(|port| (port, true));
     service.spec.ports.iter().map(|port| (port, false)).chain(given)
@@ -183,7 +188,8 @@ fn asks_for(spec: &ServiceSpec, given: &PortSpec) -> bool {
     spec.ports.contains(&PortSpec { published: None, ..given.clone() })
 }
 
-/// Whether there is a node where both may answer: what belongs to one, as a project of `up` does, answers there alone.
+/// Returns whether both services may publish ports on the same node. A pinned service, such as one created by `orca
+/// up`, publishes only on its node.
 fn meet(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let places = one.placement.node.zip(other.placement.node);
     places.is_none_or(|(one, other)| one == other)

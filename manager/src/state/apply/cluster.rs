@@ -1,4 +1,4 @@
-//! Nodes, and what makes them a cluster.
+//! Commands that change nodes and cluster-wide settings.
 
 use std::time::Duration;
 
@@ -10,11 +10,13 @@ use model::{
 use super::{Draft, Refusal, check_seen};
 use crate::state::{Event, OpenCluster, Refound};
 
-/// More changes than a cluster has made since the backup that it is made anew from, or since the manager that goes on has heard of the others.
+/// The version jump made when forcing a new cluster. It exceeds the number of changes that the old cluster can have
+/// made since the backup, or since the surviving manager lost contact.
 const LOST_VERSIONS: u64 = 1 << 32;
-/// Rules up to which nodes bring theirs: a join token must not use up what there is for everybody.
+/// Imports may raise the number of firewall rules only up to this limit, so that a join token cannot use up the
+/// cluster's entire quota.
 const BROUGHT: usize = FIREWALL_RULES / 2;
-/// The clocks of two managers differ by less, as for certificates.
+/// Maximum assumed clock skew between two managers. Certificates use the same bound.
 const CLOCKS: Duration = Duration::from_secs(2 * 24 * 3600);
 
 impl Draft<'_> {
@@ -24,7 +26,7 @@ impl Draft<'_> {
 
     fn put_cluster(&mut self, mut cluster: Cluster) {
         let now = self.now;
-        // Managers that keep no history do not know of these either.
+        // Managers below feature level 1 do not support these fields.
         if let Some(before) = self.state.cluster.as_ref().filter(|_| self.state.keeps_history()) {
             let ClusterSpec { heartbeat, certificate_expiry, .. } = before.spec;
             if cluster.spec.heartbeat < heartbeat {
@@ -49,7 +51,8 @@ impl Draft<'_> {
         self.state.nodes.insert(node.id, Node { meta: self.touched(node.meta), ..node });
     }
 
-    /// Nodes of an open cluster have been admitted before; a lone node is its own.
+    /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
+    /// standalone node is created on registration.
     pub(super) fn register_node(&mut self, id: NodeId, description: &NodeDescription) -> Result<(), Refusal> {
         self.check_mesh(id, description)?;
         let is_open = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
@@ -113,14 +116,14 @@ impl Draft<'_> {
         self.put_firewall(cluster, firewall)
     }
 
-    /// What a node has said of its ports while it was alone holds for these from now on, and for no other node's.
+    /// Imports the firewall rules of a formerly standalone node, restricted to that node's ports.
     pub(super) fn import_firewall(&mut self, id: NodeId, own: &Firewall) -> Result<(), Refusal> {
         let cluster = self.cluster()?;
         let at_node = |rule: &FirewallRule| {
             let clients = Clients { node: Some(id), ..rule.clients };
             FirewallRule { clients, ..*rule }
         };
-        // Of two rules that become one, the one that has decided comes last.
+        // If two rules become identical, the one with precedence is inserted last and wins.
         let own: Firewall = own.rules().iter().rev().map(at_node).collect();
         let mut firewall = cluster.firewall.clone();
         for rule in own.rules() {
@@ -167,8 +170,9 @@ impl Draft<'_> {
     pub(super) fn rotate_authority(&mut self, next: &NextAuthority) -> Result<(), Refusal> {
         let cluster = self.cluster()?;
         let identity = cluster.identity.clone().ok_or(Refusal::NotOpen)?;
-        // Two rotations to a new CA of the cluster's own are one. Another one takes the place of one that may never end: an external CA that
-        // does not answer any more. All nodes trust the present CA all the while, which has vouched for both.
+        // A second rotation to a built-in CA is redundant while one is in progress. Any other rotation replaces the
+        // pending one, which may never finish if an external CA has stopped responding. All nodes keep trusting the
+        // current CA, which has cross-signed both.
         let is_own = |next: &NextAuthority| next.signer.is_empty();
         if identity.next.as_ref().is_some_and(|before| !self.state.is_at(1) || (is_own(before) && is_own(next))) {
             return Err(Refusal::Exists { kind: "rotation of the CA of cluster", name: cluster.id.to_string() });
@@ -283,7 +287,7 @@ impl Draft<'_> {
         self.events.insert(Event::Node(id));
         let mut cluster = self.cluster()?;
         let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
-        // By the clock of another manager it may be valid a while longer.
+        // Another manager's clock may consider the certificate valid for longer.
         let apart = if self.state.keeps_history() { CLOCKS } else { Duration::ZERO };
         cluster.removed.retain(|_, until| until.plus(apart) > now);
         cluster.removed.insert(id, cluster.certified.max(now.plus(expiry)));
@@ -301,7 +305,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The node stays in the list, without a key, until an operator removes it. Its id is never used again.
+    /// Marks a node as having left. It stays in the node list, without a key, until an operator removes it. Its ID is
+    /// never reused.
     pub(super) fn node_left(&mut self, id: NodeId) -> Result<(), Refusal> {
         let node = self.node(id)?;
         if node.spec.role == NodeRole::Manager && self.is_last_manager(id) {
@@ -312,13 +317,14 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The others may still run somewhere and think that they are the managers: from now on they are shut out.
+    /// Makes one node the only manager. The other managers may still be running, so they are removed and blocked from
+    /// rejoining.
     pub(super) fn refound(&mut self, refound: &Refound) -> Result<(), Refusal> {
         let Refound { node: id, key, manager, address } = refound.clone();
         if self.cluster()?.identity.is_none() {
             return Err(Refusal::NotOpen);
         }
-        // Fencing tokens are versions: those that were given after this state was must stay below the next ones.
+        // Fencing tokens are state versions. Tokens issued after this state was saved must stay below all future ones.
         self.version = self.version.saturating_add(LOST_VERSIONS);
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
@@ -329,8 +335,8 @@ impl Draft<'_> {
             self.remove_node(other.id, true)?;
         }
         let mut cluster = self.cluster()?;
-        // They have what the CA's certificates are issued with: no certificate of theirs is the last one. Releases before forget them, but no
-        // other manager applies this.
+        // The removed managers have the CA key and can renew their certificates forever, so block them permanently.
+        // Earlier releases expire these entries, but no other manager applies this command.
         if self.state.keeps_history() {
             cluster.removed.extend(others.iter().map(|other| (other.id, Timestamp(i64::MAX))));
         }

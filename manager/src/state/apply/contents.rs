@@ -1,5 +1,5 @@
-//! Secrets and configs. What one holds never changes: with another content comes another object, which takes the name over, and
-//! the one before stays for those that were made with it.
+//! Secrets and configs. Their data is immutable: new data creates a new object that takes over the name, and the old
+//! object stays for the tasks that were created with it.
 
 use model::{Config, ConfigFile, ConfigId, ConfigSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec};
 
@@ -16,7 +16,7 @@ pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: 
     Ok(())
 }
 
-/// The same for secrets and for configs.
+/// Generates the command handlers that secrets and configs have in common.
 macro_rules! contents {
     ($kind:literal, $field:ident, $object:ident, $spec:ident, $id:ident, $all:ident, $named:ident, $put:ident, $drop:ident,
      $apply:ident, $create:ident, $withdraw:ident, $remove:ident, $users:ident, $file:ident, $by_id:literal) => {
@@ -26,7 +26,7 @@ macro_rules! contents {
                 self.state.$put(object);
             }
 
-            /// Declares one of a stack; whether what its name means has changed.
+            /// Creates or updates an object of a stack. Returns whether the name now refers to different data.
             pub(super) fn $apply(
                 &mut self,
                 spec: &$spec,
@@ -53,7 +53,7 @@ macro_rules! contents {
                 Ok(changed)
             }
 
-            /// One of no stack.
+            /// Creates an object that belongs to no stack.
             pub(super) fn $create(&mut self, spec: &$spec, mut ids: IdSource) -> Result<(), Refusal> {
                 let name = || spec.name.clone();
                 if let Some(stack) = spec.stack.clone() {
@@ -68,7 +68,7 @@ macro_rules! contents {
                 self.$apply(spec, Recreate::Changed, &mut ids).map(|_| ())
             }
 
-            /// The services that have it, but for those that are being removed.
+            /// Returns the names of the services that use the object, except services being removed.
             fn $users(&self, object: &$object) -> Vec<String> {
                 let id = Some(object.id);
                 let uses = |spec: &ServiceSpec| {
@@ -80,7 +80,8 @@ macro_rules! contents {
                 services.map(|service| service.spec.name.clone()).collect()
             }
 
-            /// A user wants it no more. It goes when nothing can go back to it.
+            /// Removes the object at a user's request. It is marked as superseded, and deleted once no rollback can
+            /// need it.
             pub(super) fn $withdraw(&mut self, id: $id, seen: u64) -> Result<(), Refusal> {
                 let object = self.state.$all.get(&id).filter(|object| !object.superseded);
                 let object = object
@@ -106,7 +107,7 @@ macro_rules! contents {
                     files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
                 };
                 self.check_unused($kind, id, seen, uses)?;
-                // Releases mean a config by what it held, and a secret by its name.
+                // Releases refer to a config by ID and to a secret by name.
                 let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
                 if self.state.released().any(|spec| spec.container.$all.iter().any(is_meant)) {
                     return Err(Refusal::Stale { kind: $kind, id: id.to_string(), seen, now: self.state.version });
@@ -157,8 +158,8 @@ contents!(
 );
 
 impl Draft<'_> {
-    /// Has a service mean the secrets and configs that have the names in it now. One whose name nothing has any more keeps what it
-    /// means, if that is still there.
+    /// Pins each secret and config reference in `spec` to the object that currently has that name. If no object has the
+    /// name, the reference keeps its ID, which must still exist.
     pub(super) fn pin_contents(&self, spec: &mut ServiceSpec) -> Result<(), Refusal> {
         for file in &mut spec.container.secrets {
             if let Some(secret) = self.state.secret_named(&file.secret) {
@@ -173,7 +174,7 @@ impl Draft<'_> {
         self.check_contents(spec)
     }
 
-    /// Everything that a service means is there, under the name that it says.
+    /// Checks that every secret and config referenced by `spec` exists under the given name.
     pub(super) fn check_contents(&self, spec: &ServiceSpec) -> Result<(), Refusal> {
         let missing = |kind, name: &str| Err(Refusal::NotFound { kind, name: name.to_owned() });
         for file in &spec.container.secrets {

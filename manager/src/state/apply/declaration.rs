@@ -1,4 +1,4 @@
-//! What a stack's declaration must be in itself: its own objects, each once, and no service that waits for itself.
+//! Stack validation: every object belongs to the stack and is declared once, and service dependencies have no cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use model::{Service, Stack};
 
 use super::{Draft, Refusal};
 
-/// Checks that everything declared is the stack's, once.
+/// Checks that every declared object belongs to the stack and is declared only once.
 pub(super) fn check_members(stack: &Stack) -> Result<(), Refusal> {
     let owned = |kind, name: &str, owner: Option<&str>| match owner {
         Some(owner) if owner == stack.name => Ok(()),
@@ -42,10 +42,10 @@ fn once<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) -> Result<
 }
 
 impl Draft<'_> {
-    /// Services that wait for each other would neither start nor, when they are removed, end.
+    /// Rejects dependency cycles. Services in a cycle could neither start nor, on removal, stop.
     pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), Refusal> {
         let mut waiting: BTreeMap<&str, &Service> = BTreeMap::new();
-        // Not by the index, which holds one service a key.
+        // Do not use the index: it holds only one service per key and would hide duplicates.
         let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack);
         for service in self.state.services.values().filter(is_member) {
             let key = service.spec.key();
@@ -53,7 +53,7 @@ impl Draft<'_> {
                 return Err(Refusal::Twice { kind: "service key", name: key.to_owned() });
             }
         }
-        // Those that wait for nobody start first, then those that waited for them, and so on.
+        // Repeatedly drop the services with no remaining dependencies. Whatever is left contains a cycle.
         loop {
             let first_of = |service: &Service| {
                 service.spec.depends_on.keys().find(|key| waiting.contains_key(key.as_str())).cloned()

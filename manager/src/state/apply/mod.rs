@@ -1,4 +1,4 @@
-//! `apply(state, entry) -> events`: deterministic, all or nothing.
+//! Applies log entries to the state. `apply(state, entry) -> events` is deterministic and atomic.
 
 mod addresses;
 mod claims;
@@ -27,33 +27,33 @@ pub use objects::BRIDGE;
 pub use refusal::Refusal;
 pub use stack::{StackChanges, changed_services};
 
-/// The state on its way to the next version.
+/// The next version of the state while an entry is being applied.
 struct Draft<'a> {
     state: State,
     now: Timestamp,
-    /// Who wants it; empty: the managers.
+    /// The user who requested the change. Empty for changes made by the managers.
     by: &'a str,
     events: BTreeSet<Event>,
-    /// The version that the entry makes.
+    /// The state version that this entry produces.
     version: u64,
-    /// The service of the task that the command before has made, and when that was: none of its tasks is newer.
+    /// If the previous command created a task, its service and creation time. No task of that service is newer.
     newest: Option<(ServiceId, Timestamp)>,
 }
 
-/// Applies an entry: every command, or none; also none if its request was carried out before.
+/// Applies all commands of an entry atomically. Does nothing if the entry's request was already applied.
 ///
 /// # Errors
-/// The first command that the state refuses; the state is then as it was.
+/// Returns the error of the first rejected command. The state is then unchanged.
 pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Refusal> {
     let Some((next, events)) = successor(state, entry)? else { return Ok(Vec::new()) };
     *state = next;
     Ok(events)
 }
 
-/// The state that an entry leads to, and what it has touched; `None` if that is nothing.
+/// Computes the state after `entry` and the objects that changed. Returns `None` if nothing changed.
 ///
 /// # Errors
-/// As [`apply`].
+/// Same as [`apply`].
 pub fn successor(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Event>)>, Refusal> {
     if before.requests.has(entry.request) {
         return Ok(None);
@@ -153,18 +153,19 @@ impl Draft<'_> {
         }
     }
 
-    /// What a new object has.
+    /// Returns the metadata for an object created by this entry.
     fn born(&self) -> Meta {
         Meta { version: self.version, created_at: self.now, updated_at: self.now }
     }
 
-    /// What a changed object has.
+    /// Returns `meta` updated for an object changed by this entry.
     fn touched(&self, meta: Meta) -> Meta {
         Meta { version: self.version, updated_at: self.now, ..meta }
     }
 }
 
-/// Refuses a decision that was made on another version of an object. What the same entry has changed is not stale.
+/// Rejects a command that was based on an outdated version of an object. Changes made earlier in the same entry do not
+/// make a command stale.
 fn check_seen(kind: &'static str, id: impl ToString, meta: Meta, seen: u64, version: u64) -> Result<(), Refusal> {
     if meta.version == seen || meta.version == version {
         Ok(())

@@ -1,4 +1,4 @@
-//! Networks that are of no stack: a user makes them, and they stay until a user removes them.
+//! Networks that belong to no stack. Users create them, and they exist until a user removes them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use super::stack::Changed;
 use super::{BRIDGE, Draft, Refusal};
 use crate::state::{IdSource, Recreate};
 
-/// Names that mean something else to every node; so does `bridge`, which is there from the beginning.
+/// Network names with a special meaning on every node. `bridge` is also unavailable, because it always exists.
 pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
 
 /// Addresses that no container network may contain: a route to them would break every node that has the network.
@@ -22,7 +22,8 @@ const SPECIAL: [(IpAddr, &str); 6] = [
     (IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1)), "multicast"),
 ];
 
-/// Validates what does not depend on other objects: the name, the driver options and the subnets.
+/// Validates the parts of a network spec that do not depend on other objects: the name, the driver options and the
+/// subnets.
 pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), Refusal> {
     model::check_object_name("network", &spec.name)?;
     let invalid = |reason| Refusal::Invalid { kind: "network", name: spec.name.clone(), reason };
@@ -35,7 +36,8 @@ pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), Refusal> {
 }
 
 impl Draft<'_> {
-    /// A network for whoever names it. A node of its own has networks of its own.
+    /// Creates a cluster-scoped network that any service can reference. Requires a swarm, because a standalone node
+    /// uses local-scope networks instead.
     pub(super) fn create_network(&mut self, spec: &NetworkSpec, mut ids: IdSource) -> Result<(), Refusal> {
         let name = || spec.name.clone();
         if self.state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
@@ -47,12 +49,12 @@ impl Draft<'_> {
         if RESERVED.contains(&spec.name.as_str()) || self.state.network_named(&spec.name).is_some() {
             return Err(Refusal::Exists { kind: "network", name: name() });
         }
-        // Nobody knows yet who will be on it.
+        // Any node may attach to the network later, so check all of them.
         self.check_nodes(spec, |_| true)?;
         self.apply_network(spec, Recreate::Changed, &mut Changed::default(), &mut ids)
     }
 
-    /// A user wants it no more. It goes at once, or stays with all that is on it.
+    /// Removes a network at a user's request. The network is deleted immediately, or the request fails if it is in use.
     pub(super) fn withdraw_network(&mut self, id: NetworkId) -> Result<(), Refusal> {
         let network = self.state.networks.get(&id).filter(|network| network.spec.name != BRIDGE).cloned();
         let network = network.ok_or_else(|| Refusal::NotFound { kind: "network", name: id.to_string() })?;
@@ -67,7 +69,7 @@ impl Draft<'_> {
         self.remove_network(id, network.meta.version)
     }
 
-    /// Who is on it or can come back to it, in words.
+    /// Describes the services and containers that use the network or could return to it in a rollback.
     fn users_of_network(&self, network: &Network) -> Vec<String> {
         let is_on = |mode: &NetworkMode| {
             let mut attachments = mode.attachments().iter();

@@ -1,4 +1,4 @@
-//! The cluster's beginning, networks, endpoints: what is not a stack, not a task and not a node.
+//! Commands for cluster bootstrap, network allocation, service endpoints and object removal.
 
 use model::{
     AddressPool, Cluster, ClusterId, Endpoint, IpSubnet, Network, NetworkId, NetworkSpec, Node, NodeId, NodeState,
@@ -8,19 +8,20 @@ use model::{
 use super::{Draft, Refusal, check_seen};
 use crate::state::Event;
 
-/// Where subnets come from on a node of its own: 2,048 networks of 4,096 addresses.
+/// The default address pool of a standalone node: 2,048 networks of 4,096 addresses each.
 const POOL: ([u8; 4], u8, u8) = ([10, 128, 0, 0], 9, 20);
 
-/// Longest prefix of a subnet: 8 addresses, of which two are nobody's, one is the node's, and some are services'.
+/// Longest allowed IPv4 subnet prefix. A /29 has 8 addresses: two are reserved, one is for the node, and some are for
+/// service VIPs.
 const PREFIX_MAX: u8 = 29;
 
-/// The same of an IPv6 subnet.
+/// Longest allowed IPv6 subnet prefix.
 const PREFIX_MAX_V6: u8 = 120;
 
-/// The network of standalone containers: each node has one of its own.
+/// Name of the default network for standalone containers. Each node has a separate instance.
 pub const BRIDGE: &str = "bridge";
 
-/// Whether it is no node of the cluster any more.
+/// Returns whether the node has left the cluster.
 pub(super) fn has_left(node: &Node) -> bool {
     node.key.is_empty() && node.state == NodeState::Down
 }
@@ -77,7 +78,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Subnets are disjoint in the whole cluster.
+    /// Checks that the subnets are large enough and overlap neither each other nor any other network in the cluster.
     pub(super) fn check_subnets(&self, name: &str, subnets: &[IpSubnet]) -> Result<(), Refusal> {
         let is_small = |subnet: &&IpSubnet| subnet.prefix() > if subnet.is_ipv4() { PREFIX_MAX } else { PREFIX_MAX_V6 };
         if let Some(subnet) = subnets.iter().find(is_small) {
@@ -99,11 +100,11 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// What a user chooses for a network is apart from what the nodes of its services have without their managers. Nodes
-    /// that come to have it later are passed over.
+    /// Checks that user-specified subnets do not overlap the local subnets of nodes that may run the network's
+    /// services. The scheduler skips nodes that develop an overlap later.
     pub(super) fn check_surroundings(&self, network: &NetworkSpec, services: &[ServiceSpec]) -> Result<(), Refusal> {
         let known = self.state.network_named(&network.name);
-        // What lies on a device of the node is in that device's own network.
+        // A macvlan or ipvlan network is expected to share its parent interface's subnet.
         if known.is_some_and(|known| known.spec.subnets == network.subnets) || network.is_elsewhere() {
             return Ok(());
         }
@@ -116,7 +117,7 @@ impl Draft<'_> {
         self.check_nodes(network, |node| on.iter().any(|spec| may_run(node, spec)))
     }
 
-    /// Refuses subnets that one of these nodes has something of.
+    /// Rejects subnets that overlap a local subnet of any node selected by `filter`.
     pub(super) fn check_nodes(&self, network: &NetworkSpec, is_of: impl Fn(&Node) -> bool) -> Result<(), Refusal> {
         for node in self.state.nodes.values().filter(|node| !has_left(node)) {
             let found = node.description.overlap(&network.subnets);
@@ -139,7 +140,7 @@ impl Draft<'_> {
         self.check_blocks(&network, node, blocks)?;
         if blocks.is_empty() {
             network.leases.remove(&node);
-            // A granted claim is a route to the node, which must end with the lease.
+            // A granted claim is a route to the node, so it must be removed with the node's address blocks.
             network.claims.retain(|claim| claim.node != node);
         } else {
             network.leases.insert(node, blocks.to_vec());
@@ -181,7 +182,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A service that has begun to use the object since makes its removal stale, though the object itself is as it was.
+    /// Rejects the removal of an object as stale if a service has started to use it, even though the object itself is
+    /// unchanged.
     pub(super) fn check_unused(
         &self,
         kind: &'static str,

@@ -1,11 +1,13 @@
-//! Addresses that managers give out: leases of nodes, virtual addresses of services. No address is given twice.
+//! Validates the addresses that managers allocate: per-node address blocks and service VIPs. No address is allocated
+//! twice.
 
 use model::{Endpoint, IpSubnet, Network, NetworkId, NodeId, Service, Vip};
 
 use super::{Draft, Refusal};
 
 impl Draft<'_> {
-    /// The parts lie in the network, apart from each other, from other nodes' parts and from services' addresses.
+    /// Checks that the address blocks are inside the network and overlap neither each other, other nodes' blocks, nor
+    /// service VIPs.
     pub(super) fn check_blocks(&self, network: &Network, node: NodeId, blocks: &[IpSubnet]) -> Result<(), Refusal> {
         if !self.state.nodes.contains_key(&node) {
             return Err(Refusal::NotFound { kind: "node", name: node.to_string() });
@@ -33,7 +35,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The addresses lie in their networks, and neither another service nor a node has them.
+    /// Checks that each VIP is inside its network and not in use by another service or a node.
     pub(super) fn check_vips(&self, service: &Service, endpoint: &Endpoint) -> Result<(), Refusal> {
         for (index, vip) in endpoint.vips.iter().enumerate() {
             let network = self.state.networks.get(&vip.network);
@@ -60,7 +62,7 @@ impl Draft<'_> {
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
                 return Err(refuse(range, "it is leased to a node"));
             }
-            // The allocator had not seen the claim.
+            // The allocator ran before this claim existed.
             if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.stands()) {
                 let (id, seen) = (network.id.to_string(), claim.since.saturating_sub(1));
                 return Err(Refusal::Stale { kind: "network", id, seen, now: network.meta.version });
@@ -69,7 +71,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Takes back all virtual addresses on a network whose subnets go away; the allocator gives new ones.
+    /// Releases all VIPs on a network whose subnets are being removed. The allocator assigns new ones.
     pub(super) fn withdraw_vips(&mut self, network: NetworkId) {
         let holders: Vec<Service> = self.vips_on(network).map(|(service, _)| service.clone()).collect();
         for mut service in holders {
@@ -99,7 +101,7 @@ mod tests {
     use crate::state::{Command, Refusal};
     use crate::world::{NET, World, network, node, service, stack};
 
-    /// `web` and `db` on a network of users' choice, everything allocated.
+    /// Returns a cluster with `web` and `db` on a user-specified subnet, with all addresses allocated.
     fn world() -> World {
         let mut world = World::new(2);
         let networks = vec![network(NET, &["10.1.0.0/24"])];

@@ -1,399 +1,298 @@
-//! Why an entry is refused.
+//! The errors with which the state machine rejects a log entry.
 
 use std::net::IpAddr;
 
-/// A change that the state does not take; in words for whoever asked for it.
+/// The reason why the state machine rejected a change. The messages are shown to the user who requested it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The decision was made on an older version of the object.
+    /// The command was based on an outdated version of the object.
     #[error("{kind} {id} has changed meanwhile (version {seen} was seen, {now} is current)")]
     Stale {
-        /// Kind of object.
         kind: &'static str,
-        /// Its id.
         id: String,
-        /// The version decided on.
+        /// The version that the command was based on.
         seen: u64,
-        /// The version there is.
         now: u64,
     },
-    /// A stack was not what it is to be again.
+    /// The stack release to roll back to does not exist.
     #[error("{}", no_release(stack, *release))]
     NoRelease {
-        /// The stack.
         stack: String,
-        /// The number that was asked for; 0: the one before.
+        /// The requested release number. 0 means the previous release.
         release: u64,
     },
-    /// No such object.
+    /// The object does not exist.
     #[error("no such {kind}: {name}")]
     NotFound {
-        /// Kind of object.
         kind: &'static str,
-        /// Name or id.
+        /// The object's name or ID.
         name: String,
     },
-    /// The cluster exists, or an object of that id does.
+    /// An object with this name or ID already exists.
     #[error("{kind} {name} exists already")]
     Exists {
-        /// Kind of object.
         kind: &'static str,
-        /// Name or id.
+        /// The object's name or ID.
         name: String,
     },
-    /// What a secret or config holds is too large.
+    /// The data of a secret or config is too large.
     #[error("{kind} {name} has {size} bytes, and at most {limit} are allowed")]
     Size {
-        /// secret or config.
+        /// `secret` or `config`.
         kind: &'static str,
-        /// The name.
         name: String,
-        /// Its bytes.
+        /// Size of the data in bytes.
         size: usize,
-        /// How many it may have.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// A secret or config that holds nothing.
+    /// The data of a secret or config is empty.
     #[error("{kind} {name} holds nothing: its data must be larger than 0 bytes")]
     Empty {
-        /// secret or config.
+        /// `secret` or `config`.
         kind: &'static str,
-        /// The name.
         name: String,
     },
-    /// Something is to go that services have.
+    /// A secret or config cannot be removed because services use it.
     #[error("{kind} '{name}' is in use by the following service: {users}")]
     InUse {
-        /// secret or config.
+        /// `secret` or `config`.
         kind: &'static str,
-        /// The name.
         name: String,
-        /// Names of the services.
+        /// Comma-separated names of the services.
         users: String,
     },
-    /// More rules for published ports than each packet can be held against.
+    /// Too many firewall rules for published ports. The number is limited because each packet is matched against them.
     #[error("there are {limit} rules for published ports already: join neighbouring sources into shorter prefixes")]
-    TooManyRules {
-        /// How many there may be.
-        limit: usize,
-    },
-    /// An object with a value that is not allowed.
+    TooManyRules { limit: usize },
+    /// An object has an invalid value.
     #[error("{kind} {name:?}: {reason}")]
     Invalid {
-        /// Kind of object.
         kind: &'static str,
-        /// Its name, which may itself be invalid.
+        /// The object's name, which may itself be invalid.
         name: String,
-        /// What is wrong, and what to do instead.
+        /// A description of the problem and how to fix it.
         reason: String,
     },
-    /// An import without a usable approval of its content.
+    /// An import has no valid approval for its content.
     #[error(
         "the import needs a manager's approval. On a manager, run `orca swarm import approve {id}`, then run this \
          join command again"
     )]
     ImportNotApproved {
-        /// The import id.
+        /// The import ID.
         id: String,
     },
-    /// More replicas than one service may have.
+    /// A service requests more replicas than the per-service limit.
     #[error("service {service}: {replicas} replicas are too many: a service can have at most {limit}")]
     TooManyReplicas {
-        /// The service name.
         service: String,
         /// The requested replicas, or completions of a job.
         replicas: u32,
-        /// The maximum.
         limit: u32,
     },
-    /// More replicas than all services together may have.
+    /// The replicas of all services together would exceed the cluster limit.
     #[error("the cluster would have {total} replicas, and can have at most {limit}: scale services down first")]
     ClusterFull {
-        /// Replicas of all services after the change.
+        /// Total replicas of all services after the change.
         total: u64,
-        /// The maximum.
         limit: u64,
     },
-    /// A name that is not allowed.
+    /// An object name is invalid.
     #[error(transparent)]
     Name(#[from] model::NameError),
-    /// The name belongs to another stack.
+    /// The name is used by an object with a different owner.
     #[error("{kind} {name} belongs to {owner}; choose another name")]
     Owned {
-        /// Kind of object.
         kind: &'static str,
-        /// The name.
         name: String,
-        /// Whose it is.
+        /// The current owner: `stack <NAME>` or `no stack`.
         owner: String,
     },
-    /// A published port that another service has.
+    /// A published port is already used by another service.
     #[error("service {service}: port {port}/{protocol} is already published by service {holder}")]
     PortInUse {
-        /// Who asks.
         service: String,
-        /// Which port.
         port: u16,
-        /// tcp or udp.
         protocol: model::Protocol,
-        /// Who has it.
+        /// The service that already publishes the port.
         holder: String,
     },
-    /// A subnet that shares addresses with another network's.
+    /// A subnet overlaps a subnet of another network.
     #[error("network {network}: subnet {subnet} overlaps with {other_subnet} of network {other}")]
     SubnetOverlap {
-        /// Who asks.
         network: String,
-        /// What for.
         subnet: model::IpSubnet,
-        /// Who has it.
+        /// The name of the other network.
         other: String,
-        /// What it has.
         other_subnet: model::IpSubnet,
     },
-    /// A subnet that shares addresses with what a node has without its managers.
+    /// A subnet overlaps a subnet that a node uses locally.
     #[error(
         "network {network}: subnet {subnet} overlaps with {other}, which node {node} has already ({holder}); choose another \
          subnet, or none"
     )]
     SubnetOfNode {
-        /// Who asks.
         network: String,
-        /// What for.
         subnet: model::IpSubnet,
-        /// The name of the node.
+        /// The node's name.
         node: String,
-        /// What it has.
+        /// The overlapping subnet on the node.
         other: model::IpSubnet,
-        /// `device eth0`, `network front`.
+        /// The user of that subnet, such as `device eth0` or `network front`.
         holder: String,
     },
-    /// A key in the network between nodes that another node has.
+    /// A node reported a WireGuard key that belongs to another node.
     #[error(
         "node {node} has the key of node {holder} in the network between nodes, as a machine has that was copied while it ran: it gets \
          another one by itself, or when `orca netd` is ended there"
     )]
     MeshKey {
-        /// The name of who asks.
+        /// The name of the node that is registering.
         node: String,
-        /// The name of whose it is.
+        /// The name of the node that owns the key.
         holder: String,
     },
-    /// A fixed address outside its network.
+    /// A static IP address is outside its network's subnets.
     #[error(
         "service {service}: address {address} is in no subnet of network {network}; give the network a subnet that holds it"
     )]
-    AddressOutside {
-        /// Who asks.
-        service: String,
-        /// What for.
-        address: IpAddr,
-        /// On which network.
-        network: String,
-    },
-    /// A fixed address that another service has, or a standalone container.
+    AddressOutside { service: String, address: IpAddr, network: String },
+    /// A static IP address is already used by another service or a standalone container.
     #[error("service {service}: address {address} already belongs to {holder}")]
     AddressInUse {
-        /// Who asks.
         service: String,
-        /// What for.
         address: IpAddr,
-        /// Who has it.
+        /// The service or container that uses the address.
         holder: String,
     },
-    /// A subnet without room for the node, a service's address and a container.
+    /// A subnet is too small to hold the node's address, a service VIP and a container.
     #[error("network {network}: subnet {subnet} is too small; give it a prefix of /29 or shorter, or /120 in IPv6")]
-    SubnetTooSmall {
-        /// Who asks.
-        network: String,
-        /// What for.
-        subnet: model::IpSubnet,
-    },
-    /// An object of a stack's declaration that is not of this stack.
+    SubnetTooSmall { network: String, subnet: model::IpSubnet },
+    /// An object is declared in a stack that it does not belong to.
     #[error("{kind} {name} is declared in stack {stack}, but is not of it")]
-    NotOfStack {
-        /// Kind of object.
-        kind: &'static str,
-        /// Its name.
-        name: String,
-        /// The stack.
-        stack: String,
-    },
-    /// Two objects of a declaration have one name or key.
+    NotOfStack { kind: &'static str, name: String, stack: String },
+    /// Two objects in a stack have the same name or key.
     #[error("{kind} {name} is declared twice")]
     Twice {
-        /// Kind of object.
         kind: &'static str,
-        /// The name or key.
+        /// The duplicated name or key.
         name: String,
     },
-    /// A stack's network is to go without it.
+    /// A stack's network cannot be removed separately from the stack.
     #[error("network {network} goes with stack {stack}: use `orca down` or `orca stack rm {stack}`")]
-    GoesWithStack {
-        /// Which.
-        network: String,
-        /// Whose it is.
-        stack: String,
-    },
-    /// A network is to go that somebody is on.
+    GoesWithStack { network: String, stack: String },
+    /// A network cannot be removed because services or containers use it.
     #[error("network {network} is in use by {users}")]
     NetworkInUse {
-        /// Which.
         network: String,
-        /// `service web, container db on node host2`.
+        /// A list such as `service web, container db on node host2`.
         users: String,
     },
-    /// Services that wait for each other.
+    /// The service dependencies form a cycle.
     #[error("service {service} depends on itself by way of {through}; none of them could ever start")]
     DependencyCycle {
-        /// One of them.
+        /// A service that is blocked by the cycle.
         service: String,
-        /// On what it depends.
+        /// The direct dependency that blocks the service.
         through: String,
     },
-    /// Addresses that cannot be leased or be a service's.
+    /// An address range cannot be allocated to a node or as a service VIP.
     #[error("network {network}: {range} cannot be given to {asker}, as {why}")]
     NotFree {
-        /// Which network.
         network: String,
-        /// Which addresses.
         range: model::IpSubnet,
-        /// The node or service.
+        /// The node or service that the range was meant for.
         asker: String,
-        /// What is in the way.
         why: &'static str,
     },
-    /// Ports of a service whose containers' packets do not come by the host.
+    /// A service publishes ports, but its containers' traffic bypasses the host (macvlan or ipvlan).
     #[error(
         "service {service}: its ports cannot be published: on network {network} its containers have addresses of the network that \
          the parent device is in, and are reached there"
     )]
     PortsElsewhere {
-        /// Which.
         service: String,
-        /// The first of its networks.
+        /// The service's first network.
         network: String,
     },
-    /// More published ports than a service may have.
+    /// A service publishes more ports than allowed.
     #[error("service {service}: {error}")]
-    TooManyPorts {
-        /// Which.
-        service: String,
-        /// How many.
-        error: model::TooManyPorts,
-    },
-    /// A state that nobody can want of a task.
+    TooManyPorts { service: String, error: model::TooManyPorts },
+    /// The state is not a valid desired state for a task.
     #[error("task {task} cannot be wanted to be {state}")]
-    Desired {
-        /// Which task.
-        task: model::TaskId,
-        /// Which state.
-        state: model::TaskState,
-    },
-    /// A lone node.
+    Desired { task: model::TaskId, state: model::TaskState },
+    /// The command needs a swarm, but this node is standalone.
     #[error("this node is not part of a cluster: run `orca swarm init` or `orca swarm join` first")]
     NotOpen,
-    /// Another machine has this node's id.
+    /// Another machine with a different key has this node's ID.
     #[error(
         "node {node} is known by another key: was its data directory copied or restored? `orca node rm --force {node}` on a \
         manager lets it join anew"
     )]
-    OtherKey {
-        /// Which.
-        node: model::NodeId,
-    },
-    /// Somebody must keep the state.
+    OtherKey { node: model::NodeId },
+    /// The last manager cannot be demoted or leave the cluster.
     #[error("node {node} is the last manager of the cluster; promote another one first")]
-    LastManager {
-        /// Which.
-        node: model::NodeId,
-    },
-    /// It holds what a manager of an older release would stop at.
+    LastManager { node: model::NodeId },
+    /// The entry contains a field that would stop a manager running an older release.
     #[error(
         "this needs {what}, which not all managers know yet (the cluster's feature level is {level}): upgrade them first, with `orca daemon \
          upgrade` on each"
     )]
     Level {
-        /// The field that is new.
+        /// The unsupported field or feature.
         what: String,
-        /// What all of them know.
+        /// The feature level that all managers support.
         level: u32,
     },
-    /// Managers are not removed.
+    /// A manager cannot be removed until it has been demoted.
     #[error("node {node} is a manager; demote it first, with `orca node demote {node}`")]
-    IsManager {
-        /// Which.
-        node: model::NodeId,
-    },
-    /// It would go on.
+    IsManager { node: model::NodeId },
+    /// A node that is not down cannot be removed without `--force`.
     #[error("node {node} is not down: end it with `orca swarm leave` there, or use --force")]
-    NodeIsUp {
-        /// Which.
-        node: model::NodeId,
-    },
-    /// It may still run what must not run twice.
+    NodeIsUp { node: model::NodeId },
+    /// The node cannot be removed because it may still be running a singleton task.
     #[error(
         "node {node} may still run {task}, which must not run twice: managers give it up when the node has lost its lease \
         (`orca why {task}` says when); if the machine is off for certain, use --force"
     )]
     MayStillRun {
-        /// Which.
         node: model::NodeId,
-        /// The name of the task.
+        /// The task's name.
         task: String,
     },
-    /// A service that must not run twice, and asks for that.
+    /// A singleton service has a spec that would run more than one container at a time.
     #[error("service {service} is a singleton: {reason}")]
-    Singleton {
-        /// Which.
-        service: String,
-        /// What cannot be.
-        reason: &'static str,
-    },
-    /// Its tasks do not move.
+    Singleton { service: String, reason: &'static str },
+    /// The service's tasks cannot be moved to other nodes.
     #[error("service {service} is not rebalanced: {reason}")]
-    Stays {
-        /// Which.
-        service: String,
-        /// Why not.
-        reason: &'static str,
-    },
-    /// What of a service cannot be another.
+    Stays { service: String, reason: &'static str },
+    /// An update tries to change an immutable property of a service.
     #[error("service {service}: its {what} cannot change; remove it, and create another one")]
     Fixed {
-        /// Which.
         service: String,
-        /// What.
+        /// The name of the immutable property.
         what: &'static str,
     },
-    /// It has never been anything else.
+    /// The service has no previous spec to roll back to.
     #[error("service {service} does not have a previous spec to go back to")]
-    NoPrevious {
-        /// Which.
-        service: String,
-    },
-    /// What cannot be on several nodes is to be on all.
+    NoPrevious { service: String },
+    /// A global service uses a setting that allows only one container.
     #[error("service {service} cannot have a container on every node, as it has {why}")]
     Global {
-        /// Which.
         service: String,
-        /// `a container_name`, `a fixed address`.
+        /// The setting: `a container_name` or `a fixed address`.
         why: &'static str,
     },
-    /// A job that would never be done.
+    /// A job has a restart policy with which it would never complete.
     #[error("service {service} is a job, and so restarts its containers on failure or not at all")]
-    JobRestarts {
-        /// Which.
-        service: String,
-    },
-    /// A service that cannot have several containers is to have them.
+    JobRestarts { service: String },
+    /// A service with several replicas uses a setting that allows only one container.
     #[error("service {service} cannot have {replicas} containers, as it has {why}")]
     Replicas {
-        /// Which.
         service: String,
-        /// How many.
         replicas: u32,
-        /// `a container_name`, `a fixed address`.
+        /// The setting: `a container_name` or `a fixed address`.
         why: &'static str,
     },
 }

@@ -1,4 +1,4 @@
-//! Releases: what each deployment has made of a stack, so that it can be made so again.
+//! Stack releases: a record of the stack after each deployment, used for rollbacks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +9,12 @@ use super::stack::{Changed, check_owner, keep_replicas};
 use super::{Draft, Refusal};
 use crate::state::{IdSource, Recreate};
 
-/// How many are kept of a stack, the present one among them.
+/// Number of releases retained per stack, including the current one.
 pub(super) const KEPT: usize = 10;
 
 impl Draft<'_> {
-    /// Keeps what the stack is now, unless that is what it was. Projects of `up` are what their files are.
+    /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
+    /// `orca up` have no releases, because their files define them.
     pub(super) fn keep_release(&mut self, stack: &str, again: u64, keep_replicas: &[String]) {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
@@ -38,7 +39,7 @@ impl Draft<'_> {
         self.state.releases.insert(stack, releases);
     }
 
-    /// A stack that is gone has no history.
+    /// Deletes a stack's releases once it has no services left.
     pub(super) fn forget_releases(&mut self, stack: &str) {
         if self.state.services_of_stack(stack).next().is_none() {
             self.state.releases.remove(stack);
@@ -81,7 +82,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Updates that begin with this go as those on the way back do.
+    /// Marks the updates started by this entry as rollbacks.
     fn turn_back(&mut self, stack: &str) {
         let begins = |service: &&Service| {
             let is_forth = service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating);
@@ -94,18 +95,19 @@ impl Draft<'_> {
         }
     }
 
-    /// Whether it is there to do something once, and has done it. Steps of other services are done for each version of these.
+    /// Returns whether the service is a one-off (a job or a migration) that has completed. `pre_start` steps do not
+    /// count, because they run for each version of their service.
     fn is_done(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
         let ends = service.spec.mode.is_job() || self.state.is_awaited(service) && service.spec.step_of.is_none();
-        // The next tasks of a job may be yet to come.
+        // A job may not have created all of its tasks yet.
         let least = service.spec.mode.slots().unwrap_or(1).max(1) as usize;
         ends && tasks.len() >= least && tasks.iter().all(|task| task.status.state == TaskState::Complete)
     }
 
-    /// A service as it was, with the configs that it meant then, and the secrets that have their names now; its id when its containers are
-    /// to be made anew.
+    /// Restores a service from a release, with the configs of that release and the current secrets of the same names.
+    /// Returns the service's ID if its containers must be recreated.
     fn restore_service(
         &mut self,
         spec: &ServiceSpec,
@@ -131,7 +133,7 @@ impl Draft<'_> {
         };
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(spec).as_deref())?;
-        // An older migration is not run after the newer one: it could not read what that has left, and nobody needs it.
+        // Do not run an older migration after a newer one. It is not needed and could not read the newer schema.
         let differs = before.spec.is_made_anew_by(spec) || changed.concerns(spec);
         let (id, recreate) = (before.id, differs && !(self.state.is_at(2) && self.is_done(&before)));
         let is_paused = self.state.is_at(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());

@@ -1,5 +1,5 @@
-//! Limits on replica counts. Every replica is a task in each manager's memory, and a count that is in the log
-//! exhausts the managers again after each restart.
+//! Limits on replica counts. Every replica is a task in each manager's memory, and an excessive count in the log would
+//! exhaust that memory again after each restart.
 
 use model::ServiceSpec;
 
@@ -24,7 +24,7 @@ pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), Refusal> {
 }
 
 impl Draft<'_> {
-    /// Runs `change`, which declares `specs`, and refuses it if it raises the cluster's replicas above the limit.
+    /// Runs `change`, which declares `specs`, and rejects it if it raises the cluster's total replicas above the limit.
     pub(super) fn within_cluster_limit<'a>(
         &mut self,
         specs: impl IntoIterator<Item = &'a ServiceSpec>,

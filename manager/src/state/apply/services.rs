@@ -1,4 +1,4 @@
-//! Services by themselves: declared, changed, taken back, withdrawn.
+//! Commands on individual services: create, update, roll back and remove.
 
 use std::time::Duration;
 
@@ -48,23 +48,24 @@ impl Draft<'_> {
         self.check_claims(&name)
     }
 
-    /// The service with another spec, and with `recreate` its tasks to give way to others.
+    /// Returns the service with a new spec. If `recreate` is set, the spec version is incremented so that its tasks are
+    /// replaced.
     pub(super) fn renewed(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
-        // No task may be taken for one of the new version, whatever came and went between.
+        // The new version must be higher than that of every existing task, even after rollbacks.
         let newest = self.state.tasks_of(before.id).map(|task| task.spec_version).max().unwrap_or_default();
         let newest = newest.max(before.newest_version());
         let spec_version = if recreate { newest + 1 } else { before.spec_version };
         if !spec.rolls() {
             return Service { spec, spec_version, previous: None, update: None, ..before };
         }
-        // Whoever touches it lets it go on.
+        // Any change to the service resumes a paused update.
         let begins = recreate || before.update.as_ref().is_some_and(|update| update.state.is_paused());
         let update = if begins { Some(self.begin(before.id, UpdateState::Updating)) } else { before.update.clone() };
         let update = update.filter(|_| !spec.mode.is_job());
-        // What has not been reached, or has failed, is nothing to go back to.
+        // A spec whose update is unfinished or has failed must not become the rollback target.
         let unproven = matches!(&before.update, Some(update) if matches!(update.state, UpdateState::Updating | UpdateState::Paused));
         let is_kept = unproven && before.previous.is_some() || before.spec == spec && !recreate;
-        // Who scales it while an update goes on means it whatever comes of that.
+        // Scaling during an update also applies to the rollback target, so that a rollback does not undo it.
         let is_scaled = is_kept && !recreate && before.spec.mode != spec.mode && self.state.is_at(2);
         let mut previous = match is_kept {
             true => before.previous,
@@ -76,7 +77,8 @@ impl Draft<'_> {
         Service { spec, spec_version, previous, update, ..before }
     }
 
-    /// An update that begins now: later than any task of the service was made, whatever clocks of managers say.
+    /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
+    /// the service, regardless of clock skew between managers.
     fn begin(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
         let made = self.state.tasks_of(service).map(|task| task.meta.created_at).filter(|_| self.state.is_at(1));
         let newest = made.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
@@ -107,7 +109,7 @@ impl Draft<'_> {
         match (checked.and_then(|()| self.check_claims(&name)), failed) {
             (Ok(()), _) => Ok(()),
             (Err(refusal), None) => Err(refusal),
-            // Nobody is there to be told: the update stays where it is, and says why.
+            // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
             (Err(refusal), Some(reason)) => {
                 self.state = backup;
                 let message = format!("{reason}; the service cannot go back: {refusal}");
@@ -147,7 +149,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A node can take tasks that could not before: those that may move do, if the cluster is set to that.
+    /// Starts rebalancing all movable services because a node has become available, if the cluster has automatic
+    /// rebalancing enabled.
     pub(super) fn welcome_node(&mut self) {
         if !self.state.cluster.as_ref().is_some_and(|cluster| cluster.spec.rebalance) {
             return;

@@ -1,4 +1,4 @@
-//! Stacks: declared state against what there is. Only services whose containers would differ get a new `spec_version`.
+//! Applies a declared stack to the current state. Only services whose containers would change get a new `spec_version`.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,20 @@ use model::{Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, Se
 use super::{Draft, Refusal};
 use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
 
-/// What an application of a stack does to services, by key.
+/// The effect of deploying a stack on its services, as lists of service keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StackChanges {
-    /// New.
+    /// Services that did not exist before.
     pub created: Vec<String>,
-    /// With another spec, or recreated.
+    /// Services whose spec changed or whose containers are recreated.
     pub updated: Vec<String>,
-    /// As they are.
+    /// Services that the deployment left as they were.
     pub unchanged: Vec<String>,
-    /// Orphans to be removed.
+    /// Orphaned services that were marked for removal.
     pub removed: Vec<String>,
 }
 
-/// Compares the services of two states by key: before and after a stack was applied.
+/// Compares a stack's services before and after the stack was applied.
 pub fn changed_services(before: &State, after: &State, apply: &ApplyStack) -> StackChanges {
     let mut changes = StackChanges::default();
     for spec in &apply.stack.services {
@@ -94,7 +94,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Refuses a decision on a stack of which something has changed since.
+    /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
     fn check_unchanged(&self, stack: &Stack, seen: u64) -> Result<(), Refusal> {
         let is_own = |owner: &Option<String>| owner.as_ref() == Some(&stack.name);
         let services = self.state.services_of_stack(&stack.name).map(|found| ("service", &found.spec.name, found.meta));
@@ -165,7 +165,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Creates or updates one service; its id when its containers are to be made anew.
+    /// Creates or updates one service. Returns its ID if its containers must be recreated.
     fn apply_service(
         &mut self,
         spec: &ServiceSpec,
@@ -213,7 +213,8 @@ impl Draft<'_> {
         Ok(recreate.then_some(id))
     }
 
-    /// Services that the application does not declare, but which see its networks, secrets and configs, too.
+    /// Recreates the services that this deployment does not declare, but that use a network, secret or config that it
+    /// changed.
     fn roll_other_users(
         &mut self,
         apply: &ApplyStack,
@@ -236,9 +237,12 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// `depends_on: { x: { restart: true } }`: restarts those that depend on what is made anew, unless they are, too. Tasks that give way
-    /// one after the other do so, once what they depend on is there again. Who shares its network waits for the new one: its node restarts
-    /// it then; now it would join what is about to go.
+    /// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless they
+    /// are being recreated too.
+    ///
+    /// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
+    /// that shares the dependency's network namespace is skipped, because it would join the old container. Its node
+    /// restarts it when the new container exists.
     pub(super) fn restart_dependents(&mut self, stack: &str, recreated: &BTreeSet<ServiceId>, ids: &mut IdSource) {
         let keys: BTreeSet<String> = recreated
             .iter()
@@ -266,14 +270,14 @@ impl Draft<'_> {
         }
     }
 
-    /// Runs again what a user has stopped, and what has ended.
+    /// Starts tasks that a user has stopped or that have terminated.
     pub(super) fn start_stopped(&mut self, specs: &[ServiceSpec], ids: &mut IdSource) {
         let service = |spec: &ServiceSpec| self.state.service_named(&spec.name);
         let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
         let rests = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
         for task in self.live_tasks(services).filter(rests).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };
-            // What a release needs done is done once for what its service is now, be it a step of another one or not.
+            // A completed `pre_start` step or deployment task runs only once per spec version.
             let once = service.spec.step_of.is_some() || service.spec.rolls();
             let passed = once && task.status.state == TaskState::Complete;
             if service.spec_version == task.spec_version && !passed {
@@ -287,7 +291,7 @@ impl Draft<'_> {
         tasks.filter(|task| task.desired <= TaskState::Running).cloned()
     }
 
-    /// Steps that their service had before, and which it no longer declares.
+    /// Marks for removal the `pre_start` steps that their service no longer declares.
     fn remove_former_steps(&mut self, stack: &Stack) {
         let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
         let is_former = |service: &&Service| {
@@ -325,7 +329,7 @@ impl Draft<'_> {
     }
 }
 
-/// Names of objects whose content differs from before.
+/// Names of the networks, secrets and configs that a deployment has changed.
 #[derive(Debug, Default)]
 pub(super) struct Changed {
     networks: BTreeSet<String>,
@@ -334,7 +338,7 @@ pub(super) struct Changed {
 }
 
 impl Changed {
-    /// Whether containers of the service see a difference.
+    /// Returns whether the service's containers use any of the changed objects.
     pub(super) fn concerns(&self, spec: &ServiceSpec) -> bool {
         spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
             || spec.container.secrets.iter().any(|file| self.secrets.contains(&file.secret))
@@ -342,7 +346,7 @@ impl Changed {
     }
 }
 
-/// The number of replicas of these services is theirs who scale them.
+/// Keeps the current replica count if the service is listed in `keys`, so that manual scaling survives a deployment.
 pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, keys: &[String]) {
     let keeps = keys.iter().any(|key| key == spec.key());
     if let Some(before) = before.filter(|before| keeps && before.spec.mode.word() == spec.mode.word()) {
@@ -350,8 +354,8 @@ pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, ke
     }
 }
 
-/// Without new containers, what they are made from stays too (as do networks, secrets and configs), so that the next
-/// application still sees the difference.
+/// Keeps the parts of the spec that containers are created from, for deployments that must not recreate containers.
+/// Networks, secrets and configs are kept too, so the next deployment still detects the difference.
 fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) {
     spec.container.clone_from(&before.container);
     spec.network.clone_from(&before.network);

@@ -1,4 +1,4 @@
-//! Tasks: made, moved forward, reported on, deleted.
+//! Commands that create, update, report on and delete tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Draft<'_> {
         if self.state.tasks.contains_key(&task.id) {
             return Err(Refusal::Exists { kind: "task", name: task.id.to_string() });
         }
-        // Where tasks give way one by one, the next is there beside the one before it.
+        // During a rolling update, a slot can hold both the old task and its replacement.
         let place = task.place();
         let most = usize::from(service.spec.rolls() && !service.spec.mode.is_job());
         let taken = self.state.tasks_at(task.service, place).filter(|other| other.is_live());
@@ -42,14 +42,15 @@ impl Draft<'_> {
             return Err(Refusal::Exists { kind: "task", name });
         }
         check_desired(task.id, task.desired)?;
-        // Whatever the clocks of managers say, it is newer than those before it, and than the update that it is made for.
+        // Regardless of clock skew between managers, the task must be newer than earlier tasks and than the update that
+        // it belongs to.
         let update = service.update.as_ref().map(|update| update.started_at);
         let newest = self.newest.filter(|(service, _)| *service == task.service).map(|(_, at)| at);
         let before = newest.or_else(|| {
             let others = self.state.tasks_of(task.service).map(|other| other.meta.created_at);
             others.chain(update).max()
         });
-        // Of two in one place the later one counts.
+        // Of two tasks in one slot the newer one takes precedence, so their timestamps must differ.
         let others = self.state.tasks_at(task.service, place).map(|other| other.meta.created_at);
         let beside = others.max().filter(|_| self.state.is_at(1)).map(|at| at.plus(Duration::from_nanos(1)));
         let born = self.born();
@@ -86,14 +87,14 @@ impl Draft<'_> {
     pub(super) fn orphan_task(&mut self, id: TaskId, seen: u64) -> Result<(), Refusal> {
         let task = self.seen_task(id, seen)?;
         let node = task.node.and_then(|node| self.state.nodes.get(&node));
-        // A node that has been heard meanwhile may have its lease again, and run what must not run twice.
+        // If the node has reconnected, it may hold its lease again and still be running the singleton task.
         if task.fence.is_none() || node.is_none_or(|node| node.state == NodeState::Down) {
             self.give_up(task);
         }
         Ok(())
     }
 
-    /// Its node is gone, and whatever it still does there does not count.
+    /// Marks a task as orphaned because its node is gone. Later status reports for the task are ignored.
     pub(super) fn give_up(&mut self, task: Task) {
         let status = TaskStatus {
             state: TaskState::Orphaned,
@@ -114,7 +115,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Reports of tasks that are gone or on another node are old news, and no failure.
+    /// Applies a node's task status reports. Reports for deleted tasks or for tasks on another node are outdated and
+    /// silently ignored.
     pub(super) fn report(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) -> Result<(), Refusal> {
         for (id, status) in reports {
             let Some(task) = self.state.tasks.get(id).filter(|task| task.node == Some(node)) else { continue };
@@ -131,7 +133,7 @@ impl Draft<'_> {
         action: IntentAction,
         mut new: IdSource,
     ) -> Result<(), Refusal> {
-        // A task that is named twice is meant once: the first time may have replaced it.
+        // Deduplicate the IDs, because handling a task once may replace it.
         for id in ids.iter().collect::<BTreeSet<_>>() {
             let task = self.task(*id)?;
             self.intend(task, action, &mut new);
@@ -165,17 +167,18 @@ impl Draft<'_> {
         }
     }
 
-    /// Once a user has started one of its tasks, a service is not merely made ready any more.
+    /// Clears a service's `held` flag (created but not started) once a user starts one of its tasks.
     fn let_go(&mut self, service: ServiceId) {
         if let Some(service) = self.state.services.get(&service).filter(|service| service.held).cloned() {
             self.put_service(Service { held: false, ..service });
         }
     }
 
-    /// A new task takes over the container of an ended one, which thereby becomes history. What never had a container is tried anew.
+    /// Replaces a terminated task with a new task that reuses its container. If the old task never had a container, the
+    /// new one starts from scratch.
     fn continue_task(&mut self, ended: Task, id: TaskId) {
         let continues = ended.status.container.is_some().then_some(ended.id);
-        // One that takes over from another does not begin before its turn.
+        // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.rolls());
         let desired = if rolls && self.state.is_at(1) { ended.desired } else { TaskState::Running };
         let next = Task {
@@ -194,7 +197,7 @@ impl Draft<'_> {
     }
 }
 
-/// What may be wanted of a task.
+/// Checks that `desired` is a valid desired state for a task.
 pub(super) fn check_desired(task: TaskId, desired: TaskState) -> Result<(), Refusal> {
     match desired {
         TaskState::Ready | TaskState::Running | TaskState::Shutdown | TaskState::Remove => Ok(()),
@@ -202,7 +205,7 @@ pub(super) fn check_desired(task: TaskId, desired: TaskState) -> Result<(), Refu
     }
 }
 
-/// Whether an agent may report this state: the others are the managers' words.
+/// Returns whether an agent may report this state. The other states are set only by managers.
 fn is_agents(state: TaskState) -> bool {
     !matches!(state, TaskState::New | TaskState::Pending | TaskState::Remove | TaskState::Orphaned)
 }

@@ -1,4 +1,5 @@
-//! Wire to state, destructured exhaustively.
+//! Conversions from protobuf messages to state types. Messages are destructured exhaustively, so that no field is
+//! missed.
 
 use std::str::FromStr;
 use std::sync::Arc;

@@ -3,13 +3,13 @@
 use model::{Clients, FirewallRule, Meta, NodeId, Projects};
 use prost::Message;
 
-/// Bytes of SHA-256 that are kept. A node chooses its own content, so the id must resist collisions.
+/// Number of SHA-256 bytes in an import ID. A node chooses its own content, so the ID must be collision-resistant.
 const ID_BYTES: usize = 20;
 
-/// Computes the id of an import from the joining node's address and everything that the node declares.
+/// Computes the ID of an import from the joining node's address and everything that the node declares.
 ///
-/// The id leaves out what changes between two attempts to join: node ids, timestamps, tasks, address leases and the
-/// progress of updates. `apply` derives or bounds those instead.
+/// The ID omits whatever changes between two join attempts: node IDs, timestamps, tasks, address blocks and update
+/// progress. `apply` derives or bounds those values instead.
 pub fn import_id(address: &str, projects: &Projects) -> String {
     let mut declared = Projects { tasks: Vec::new(), ..projects.clone() };
     let Projects { networks, secrets, configs, services, tasks: _, firewall, releases } = &mut declared;

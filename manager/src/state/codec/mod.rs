@@ -1,4 +1,5 @@
-//! Entries and states as protobuf, for the log and for raft snapshots. Format 1; another one is an error that names it.
+//! Protobuf encoding of entries and states, for the Raft log and snapshots. The current format is 1. Any other format
+//! is rejected with an error that names it.
 
 mod from_wire;
 mod import_id;
@@ -17,34 +18,32 @@ pub use import_id::import_id;
 /// The format that this version writes.
 pub const FORMAT: u32 = 1;
 
-/// Bytes that are no entry or state, or of a format or with something that this version does not know.
+/// An error decoding an entry or state: the bytes are invalid, or use a format or field that this version does not
+/// support.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// No protobuf.
+    /// The bytes are not a valid protobuf message.
     #[error("the record is no protobuf message: {0}")]
     Decode(#[from] prost::DecodeError),
-    /// Written by another version.
+    /// The record has a format that this version cannot read.
     #[error("the record has format {found}; this version of Orca reads format {FORMAT}: run the version that wrote it")]
-    Format {
-        /// What was found.
-        found: u32,
-    },
-    /// Written by a newer version.
+    Format { found: u32 },
+    /// The record contains a field from a newer version.
     #[error("the record holds {what}, which this version of Orca does not know: run the version that wrote it")]
     Unknown {
-        /// The field.
+        /// A description of the unsupported field.
         what: String,
     },
-    /// A field that cannot be.
+    /// A field is missing or has an invalid value.
     #[error(transparent)]
     Field(#[from] api::Error),
-    /// An id that is none.
+    /// An ID, address or enum value cannot be parsed.
     #[error("the record holds {0:?} where an id or an address belongs")]
     Text(String),
 }
 
-/// [`wire::Entry`] with its commands as bytes. As messages they take kilobytes each, and an entry has thousands: one at a time stays in the
-/// processor's cache.
+/// A [`wire::Entry`] whose commands are still encoded. A decoded command takes kilobytes and an entry can have
+/// thousands, so they are processed one at a time to stay in the CPU cache.
 #[derive(Message)]
 #[prost(skip_debug)]
 struct Envelope {
@@ -60,17 +59,17 @@ struct Envelope {
     request: u64,
 }
 
-/// An entry's bytes.
+/// Encodes a log entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     let Entry { now, by, request, commands } = entry;
     let commands = commands.iter().map(|command| wire::Command::from(command.clone()).encode_to_vec()).collect();
     Envelope { format: FORMAT, now: now.0, commands, by: by.clone(), request: *request }.encode_to_vec()
 }
 
-/// The entry of these bytes.
+/// Decodes a log entry.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     let envelope = Envelope::decode(bytes)?;
     let mut is_whole = envelope.encoded_len() == bytes.len();
@@ -82,14 +81,15 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
         commands.push(Command::try_from(command)?.sharing(commands.last()));
         Ok::<_, CodecError>(commands)
     });
-    // That a newer release has written it may be why a command is not understood, and says more.
+    // A command may have failed to decode because a newer release wrote it. That is the more useful error.
     if !is_whole || commands.is_err() {
         check_known(LEVEL, ENTRY, bytes)?;
     }
     Ok(Entry { now: Timestamp(now), by, request, commands: commands? })
 }
 
-/// Refuses a message of which a part was dropped: what is understood whole is as long when it is written again.
+/// Rejects a message with fields that `level` does not support. If re-encoding gives the original length, decoding
+/// dropped no fields, so the current level needs no scan.
 fn check(level: u32, message: &str, bytes: &[u8], understood: usize) -> Result<(), CodecError> {
     if understood == bytes.len() && level >= LEVEL {
         return Ok(());
@@ -101,41 +101,41 @@ fn check_known(level: u32, message: &str, bytes: &[u8]) -> Result<(), CodecError
     levels::unknown(level, message, bytes)?.map_or(Ok(()), |what| Err(CodecError::Unknown { what }))
 }
 
-/// An entry without what releases of a level do not know.
+/// Returns the encoded entry without the fields that feature level `level` does not support.
 ///
 /// # Errors
-/// Bytes that are no entry.
+/// Fails if the bytes are not a valid entry.
 pub fn known_entry(level: u32, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     Ok(levels::without_unknown(level, ENTRY, bytes)?)
 }
 
-/// Refuses an entry that releases of a level do not know.
+/// Checks that feature level `level` supports every field of an encoded entry.
 ///
 /// # Errors
-/// [`CodecError::Unknown`], naming what they do not know.
+/// Returns [`CodecError::Unknown`] with the first unsupported field.
 pub fn check_entry(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, ENTRY, bytes, bytes.len())
 }
 
-/// The same of a state.
+/// Checks that feature level `level` supports every field of an encoded state.
 ///
 /// # Errors
-/// [`CodecError::Unknown`], naming what they do not know.
+/// Returns [`CodecError::Unknown`] with the first unsupported field.
 pub fn check_state(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, STATE, bytes, bytes.len())
 }
 
-/// A state's bytes.
+/// Encodes a state.
 pub fn encode_state(state: &State) -> Vec<u8> {
     wire::State::from(state.clone()).encode_to_vec()
 }
 
-/// A digest of the whole state: managers that have applied the same entries have the same.
+/// Returns the SHA-256 digest of the state. Managers that have applied the same entries have the same digest.
 pub fn digest(state: &State) -> [u8; 32] {
     digest_of(&encode_state(state))
 }
 
-/// The same of a state's bytes.
+/// Returns the SHA-256 digest of an encoded state.
 pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
     let digest = ring::digest::digest(&ring::digest::SHA256, encoded);
     let mut bytes = [0; 32];
@@ -143,10 +143,10 @@ pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
     bytes
 }
 
-/// The state of these bytes, with its indexes.
+/// Decodes a state and rebuilds its indexes.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
     let state = wire::State::decode(bytes)?;
     check(LEVEL, STATE, bytes, state.encoded_len())?;

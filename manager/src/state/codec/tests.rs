@@ -1,4 +1,5 @@
-//! What is written is read back as the same, forever; what is not understood stops the manager, by name.
+//! Tests that encoded entries and states round-trip in every version, and that unsupported data causes a descriptive
+//! error.
 
 mod golden;
 mod samples;
@@ -11,7 +12,7 @@ use crate::state::{Entry, State};
 use api::log as wire;
 use model::Timestamp;
 
-/// The field `number` with these bytes, as protobuf writes it.
+/// Encodes `content` as the length-delimited protobuf field `number`.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(content.len()).unwrap()], content].concat()
 }
@@ -30,7 +31,7 @@ fn every_command_of_the_protocol_has_a_sample() {
     assert_eq!(numbers, (1..=19).collect::<Vec<_>>());
 }
 
-/// The field number that a command has in `log.proto`.
+/// Returns a command's field number in `log.proto`.
 fn number_of(command: crate::state::Command) -> u32 {
     let bytes = wire::Command::from(command).encode_to_vec();
     prost::encoding::decode_key(&mut bytes.as_slice()).unwrap().0
@@ -49,7 +50,7 @@ fn a_state_comes_back_with_its_indexes_and_its_digest() {
 #[test]
 fn a_command_of_a_newer_version_is_named_wherever_it_stands() {
     let entry = Entry::new(Timestamp(1), samples::commands());
-    // Command 15 with nothing in it, which is known, and command 31, which is not.
+    // Append an empty command 15, which is known, and command 31, which is not.
     let bytes = [encode_entry(&entry), field(3, &field(15, &[])), field(3, &[31 << 3 | 2, 0x01, 0])].concat();
     match decode_entry(&bytes) {
         Err(CodecError::Unknown { what }) => assert_eq!(what, "field 31 of log.v1.Command"),

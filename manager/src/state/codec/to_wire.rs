@@ -1,4 +1,4 @@
-//! State to wire, destructured exhaustively.
+//! Conversions from state types to protobuf messages. Values are destructured exhaustively, so that no field is missed.
 
 use std::sync::Arc;
 
@@ -229,7 +229,7 @@ impl From<IntentAction> for control::IntentAction {
 
 impl From<State> for wire::State {
     fn from(state: State) -> Self {
-        // The index is made anew from the objects.
+        // The index is not stored. It is rebuilt from the objects.
         let State {
             version,
             cluster,

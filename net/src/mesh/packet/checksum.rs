@@ -1,6 +1,8 @@
-//! The Internet checksum (RFC 1071), over words in the host's byte order: folded sums are stored as they are.
+//! The Internet checksum (RFC 1071). Words are summed in host byte order, so a folded sum can be stored without byte
+//! swapping.
 
-/// Adds bytes of a packet to a sum. Only the last piece of several may be of odd length.
+/// Adds `bytes` to the partial sum `start`. If a packet is summed in chunks, only the last chunk may have an odd
+/// length.
 pub fn sum(bytes: &[u8], start: u64) -> u64 {
     #[cfg(target_arch = "x86_64")]
     if bytes.len() >= 128 && is_x86_feature_detected!("avx2") {
@@ -11,7 +13,7 @@ pub fn sum(bytes: &[u8], start: u64) -> u64 {
     sum_words(bytes, start)
 }
 
-/// Adds halves of words in lanes of a whole one, where no carry is lost.
+/// Sums 32-bit words in 64-bit AVX2 lanes, so that no carry is lost.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
@@ -21,7 +23,7 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
     };
     let (half, mut low, mut high) = (_mm256_set1_epi64x(0xffff_ffff), _mm256_set1_epi64x(0), _mm256_set1_epi64x(0));
     for vector in vectors {
-        // SAFETY: it reads these 32 bytes, however they are aligned.
+        // SAFETY: the load reads exactly the 32 bytes of `vector` and does not require alignment.
         let words = unsafe { _mm256_loadu_si256(vector.as_ptr().cast()) };
         low = _mm256_add_epi64(low, _mm256_and_si256(words, half));
         high = _mm256_add_epi64(high, _mm256_srli_epi64::<32>(words));
@@ -32,7 +34,7 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
 }
 
 fn sum_words(bytes: &[u8], start: u64) -> u64 {
-    // What is linked for size has no loop widened for it: so the words are the widest there are, and four are added in a turn.
+    // A build optimized for size does not vectorize this loop, so it uses 128-bit words and adds four per iteration.
     let (blocks, rest) = bytes.as_chunks::<64>();
     let (mut wide, mut carries) = (0u128, 0u64);
     for block in blocks {
@@ -51,7 +53,7 @@ fn sum_words(bytes: &[u8], start: u64) -> u64 {
     start + halves(wide as u64) + halves((wide >> 64) as u64) + carries + words + pairs + u64::from(last)
 }
 
-/// Folds a sum to sixteen bits, not complemented.
+/// Folds a sum to 16 bits, without complementing it.
 pub fn fold(sum: u64) -> u16 {
     let sum = (sum & 0xffff_ffff) + (sum >> 32);
     let sum = (sum & 0xffff) + (sum >> 16 & 0xffff) + (sum >> 32);
@@ -59,13 +61,13 @@ pub fn fold(sum: u64) -> u16 {
     ((sum & 0xffff) + (sum >> 16)) as u16
 }
 
-/// What a transport's checksum covers besides its own bytes: both addresses, protocol and length.
+/// Returns the sum of the TCP or UDP pseudo-header: both addresses, the protocol and the length.
 pub fn pseudo_header(addresses: &[u8], protocol: u8, length: usize) -> u64 {
     let length = (length as u32).to_be_bytes();
     sum(addresses, sum(&[0, protocol, length[0], length[1], length[2], length[3]], 0))
 }
 
-/// The checksum to store for a sum; UDP has no zero, which means none.
+/// Converts a sum to the checksum bytes to store. For UDP, zero means "no checksum" and is stored as `0xffff`.
 pub fn finish(sum: u64, is_udp: bool) -> [u8; 2] {
     match !fold(sum) {
         0 if is_udp => [0xff; 2],
@@ -79,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// As the RFC says it, word by word.
+    /// Computes the checksum word by word, as RFC 1071 describes.
     fn reference(bytes: &[u8]) -> u16 {
         let mut sum = 0u32;
         for pair in bytes.chunks(2) {

@@ -1,7 +1,7 @@
-//! Joins packets of one flow, so that the kernel has to look at all of them once.
+//! Coalesces packets of the same flow, so that the kernel processes them as one packet.
 //!
-//! What is joined here the kernel could have joined itself (its GRO): neighbours in sequence whose headers are the same, with
-//! right checksums. A flow's packets stay in their order; what cannot be joined ends what came before.
+//! The rules are those of the kernel's GRO: packets must be consecutive and have equal headers and valid checksums. The
+//! packets of a flow keep their order. A packet that cannot be merged closes the current group of its flow.
 
 use std::ops::Range;
 
@@ -12,29 +12,30 @@ use super::{
 
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
-/// Flows that are kept open at once; one more closes the oldest.
+/// Maximum number of flows open for coalescing. Opening another one closes the oldest.
 const FLOWS: usize = 64;
-/// Packets in one: what the kernel allows of datagrams (UDP_MAX_SEGMENTS), and enough of the others.
+/// Maximum number of packets merged into one. This is the kernel's limit for UDP (`UDP_MAX_SEGMENTS`), and is enough
+/// for TCP.
 const PACKETS: usize = 64;
 
-/// Packets of one batch, which lie in one buffer.
+/// Merges the packets of one batch. All packets must be in the same buffer.
 #[derive(Debug, Default)]
 pub struct Coalescer {
     joins_datagrams: bool,
     items: Vec<Item>,
-    /// Items that the next packet of their flow may join, the newest last.
+    /// Indexes of the groups that can still take the next packet of their flow, oldest first.
     open: Vec<usize>,
-    /// Lists to use again.
+    /// Empty vectors kept for reuse, to avoid allocations.
     spare: Vec<Vec<Range<usize>>>,
 }
 
-/// One packet, or several of a flow.
+/// A single packet, or several merged packets of one flow.
 #[derive(Debug)]
 struct Item {
-    /// The first one.
+    /// The position of the first packet in the buffer.
     first: Range<usize>,
     flow: Option<Flow>,
-    /// Payloads of all of them, once there is a second.
+    /// The payload ranges of all packets in the group. Empty until a second packet is merged.
     parts: Vec<Range<usize>>,
     length: usize,
     next: u32,
@@ -42,7 +43,7 @@ struct Item {
     is_checked: bool,
 }
 
-/// What the headers of a packet say that can be joined.
+/// The header fields of a TCP or UDP packet that determine whether it can be coalesced.
 #[derive(Debug, Clone, Copy)]
 struct Flow {
     six: bool,
@@ -50,17 +51,17 @@ struct Flow {
     transport: usize,
     headers: usize,
     payload: usize,
-    /// Whether others may join it at all.
+    /// Whether the packet is eligible for coalescing.
     joins: bool,
 }
 
 impl Coalescer {
-    /// One for a device; `joins_datagrams`: its kernel takes joined UDP too.
+    /// Creates a coalescer for one interface. Set `coalesces_udp` if the kernel accepts coalesced UDP packets.
     pub fn new(joins_datagrams: bool) -> Self {
         Self { joins_datagrams, ..Self::default() }
     }
 
-    /// Takes the packet that lies at `range`.
+    /// Adds the packet at `range` in `buffer`.
     pub fn push(&mut self, buffer: &[u8], range: Range<usize>) {
         let Some(packet) = buffer.get(range.clone()) else { return };
         let Some(flow) = Flow::of(packet).filter(|flow| !flow.udp || self.joins_datagrams) else {
@@ -92,7 +93,8 @@ impl Coalescer {
         self.items.push(Item { first, flow, parts: Vec::new(), length, next, pushes: false, is_checked: false });
     }
 
-    /// Hands over what there is to write, in order: the kernel's header with what follows it, and where the rest lies.
+    /// Calls `each` for every packet to write, in order, and empties the coalescer. The arguments are the virtio header
+    /// (followed by the IP and transport headers for a merged packet) and the ranges of the remaining data in `buffer`.
     pub fn finish(&mut self, buffer: &[u8], mut each: impl FnMut(&[u8], &[Range<usize>])) {
         self.open.clear();
         for mut item in self.items.drain(..) {
@@ -109,7 +111,7 @@ impl Coalescer {
         }
     }
 
-    /// How many lists it keeps between batches.
+    /// Returns the number of vectors kept for reuse between batches.
     #[cfg(test)]
     pub(super) fn kept(&self) -> usize {
         self.spare.len()
@@ -117,7 +119,8 @@ impl Coalescer {
 }
 
 impl Flow {
-    /// `None` where the packet belongs to no flow that could be open.
+    /// Parses the headers of a packet. Returns `None` unless it is a well-formed, unfragmented TCP or UDP packet
+    /// without IP options or extension headers.
     fn of(packet: &[u8]) -> Option<Self> {
         let (six, protocol, transport, length) = match packet.first()? {
             0x45 if big_endian(packet, 6)? & 0x3fff == 0 => (false, *packet.get(9)?, 20, big_endian(packet, 2)?.into()),
@@ -136,7 +139,7 @@ impl Flow {
         }
         let payload = length - headers;
         let is_plain = if udp {
-            // Without a checksum nothing says that what is joined was whole.
+            // Without a checksum, the integrity of the merged data cannot be verified.
             big_endian(packet, transport + UDP_CHECKSUM)? != 0
                 && usize::from(big_endian(packet, transport + 4)?) == length - transport
         } else {
@@ -164,7 +167,7 @@ impl Flow {
 }
 
 impl Item {
-    /// Whether a packet is of the same flow: protocol, addresses and ports.
+    /// Returns whether a packet has the same protocol, addresses and ports as this group.
     fn is_flow_of(&self, buffer: &[u8], packet: &[u8], flow: Flow) -> bool {
         let Some(own) = self.flow else { return false };
         let first = &buffer[self.first.clone()];
@@ -174,7 +177,7 @@ impl Item {
             && same(flow.transport..flow.transport + 4)
     }
 
-    /// Joins the next packet of the flow, if it may.
+    /// Merges the next packet of the flow into this group if possible. Returns whether it was merged.
     fn join(
         &mut self,
         buffer: &[u8],
@@ -207,12 +210,12 @@ impl Item {
         true
     }
 
-    /// Whether what has just joined it must be its last.
+    /// Returns whether the packet that was just merged must be the last of this group.
     fn is_full(&self, last: Flow) -> bool {
         self.pushes || self.flow.is_none_or(|own| last.payload < own.payload) || self.parts.len() >= PACKETS
     }
 
-    /// Writes the kernel's header and those of the packets together.
+    /// Writes the virtio header and the IP and transport headers of the merged packet. Returns their total length.
     fn head(&self, buffer: &[u8], flow: Flow, head: &mut [u8; HEADER + HEADERS]) -> usize {
         let Flow { six, udp, transport, headers, payload, .. } = flow;
         let (protocol, offset) = if udp { (UDP, UDP_CHECKSUM) } else { (TCP, TCP_CHECKSUM) };
@@ -238,7 +241,7 @@ impl Item {
         } else if self.pushes {
             whole[transport + 13] |= PSH;
         }
-        // The kernel, or the hardware at the end, completes it.
+        // Store only the pseudo-header sum. The kernel or the NIC completes the checksum.
         let pseudo = checksum::pseudo_header(&whole[address_range(six)], protocol, self.length - transport);
         let begun = checksum::fold(pseudo).to_ne_bytes();
         whole[transport + offset..transport + offset + 2].copy_from_slice(&begun);
@@ -246,10 +249,10 @@ impl Item {
     }
 }
 
-/// The kernel takes datagrams of 65,507 bytes at most, without their headers.
+/// Margin in bytes below the maximum packet size. The kernel accepts UDP payloads of at most 65,507 bytes.
 const SLACK_OF_KERNEL: usize = 64;
 
-/// Whether all that the kernel will write into each of them is the same in both.
+/// Returns whether two packets agree in all header fields that the kernel copies to every segment.
 fn has_same_headers(first: &[u8], packet: &[u8], flow: Flow) -> bool {
     let Flow { six, udp, transport, headers, .. } = flow;
     let same = |range: Range<usize>| first[range.clone()] == packet[range];

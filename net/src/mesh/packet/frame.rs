@@ -1,15 +1,17 @@
-//! Packets with link addresses, as the device by which clients cross hands them over and takes them.
+//! Ethernet framing for packets on the ingress TAP interface.
 
 use super::{HEADER, NEEDS_CHECKSUM, Offload};
 use crate::peers::{OWN_LINK, Zone};
 
-/// Bytes of a link header.
+/// Length of an Ethernet header in bytes.
 pub const LINK: usize = 14;
 const IPV4: [u8; 2] = [0x08, 0x00];
 const IPV6: [u8; 2] = [0x86, 0xdd];
 
-/// Takes the link header out of the first `length` bytes, which begin with the kernel's header: what follows the first
-/// [`LINK`] bytes is then the kernel's header and the packet. Returns to whom it goes; `None` for what is no packet for another node.
+/// Removes the Ethernet header from the frame in the first `length` bytes of `buffer`, which start with a virtio
+/// header. Afterwards the virtio header and the IP packet start at offset [`ETHERNET_HEADER_LEN`].
+///
+/// Returns the conntrack zone of the destination node, or `None` if the frame is not an IP packet for another node.
 pub fn strip(buffer: &mut [u8], length: usize) -> Option<Zone> {
     let head = *buffer.get(..length)?.first_chunk::<{ HEADER + LINK }>()?;
     let mut offload = Offload::read(&head)?;
@@ -26,7 +28,8 @@ pub fn strip(buffer: &mut [u8], length: usize) -> Option<Zone> {
     Some(zone)
 }
 
-/// From another node, or from nobody, to this one.
+/// Builds an Ethernet header addressed to this node. The source MAC address encodes the zone `from`, which is the
+/// sending node's zone or [`Zone::NONE`].
 pub fn link_header(from: Zone, is_six: bool) -> [u8; LINK] {
     let mut header = [0; LINK];
     header[..6].copy_from_slice(&OWN_LINK);
@@ -35,7 +38,8 @@ pub fn link_header(from: Zone, is_six: bool) -> [u8; LINK] {
     header
 }
 
-/// The kernel's header and a link header, in the place of the kernel's header of a packet.
+/// Returns the virtio header `head`, adjusted for Ethernet and followed by an Ethernet header. `first` is the first
+/// byte of the IP packet.
 pub fn dress(head: &[u8], first: u8, from: Zone) -> Option<[u8; HEADER + LINK]> {
     let mut offload = Offload::read(head)?;
     if offload.kind != 0 {
@@ -64,7 +68,7 @@ mod tests {
             let start = if checksum { start } else { 0 };
             let head = Offload { flags, checksum_start: start, ..Offload::default() }.write();
             let mut frame = dress(&head, 0x45, zone).unwrap().to_vec();
-            // It goes back to where it came from.
+            // Address the frame back to its sender.
             let from: [u8; 6] = frame[HEADER + 6..HEADER + 12].try_into().unwrap();
             frame[HEADER..HEADER + 6].copy_from_slice(&from);
             frame.extend(&rest);

@@ -1,8 +1,9 @@
-//! Packets as they pass between the device and the tunnel. Pure.
+//! Packet processing between the TUN device and the tunnel. Pure.
 //!
-//! The kernel hands over and takes what many packets of a flow are together, with a header that says how they are to be cut
-//! (`struct virtio_net_hdr`, linux/virtio_net.h); a datagram of the tunnel holds one. [`split`](split::split) cuts,
-//! [`Coalescer`] joins, and both see to the checksums that the kernel leaves to hardware.
+//! With segmentation offload, the kernel exchanges many packets of a flow as one large packet, preceded by a header
+//! that says how to segment it (`struct virtio_net_hdr`, `linux/virtio_net.h`). A tunnel datagram holds a single
+//! packet. [`split`](split::split) segments large packets and [`Coalescer`] merges small ones. Both handle the
+//! checksums that the kernel offloads to hardware.
 
 pub(crate) mod checksum;
 pub mod coalesce;
@@ -15,35 +16,35 @@ use std::net::IpAddr;
 
 pub use coalesce::Coalescer;
 
-/// Bytes of the header.
+/// Length of `struct virtio_net_hdr` in bytes.
 pub const HEADER: usize = 10;
-/// Bytes that a buffer needs behind the longest packet.
+/// Number of spare bytes that a buffer needs after the largest packet, for padding.
 pub const SLACK: usize = 16;
-/// Longest packet.
+/// Maximum size of an IP packet in bytes.
 pub const LONGEST: usize = 65_535;
-/// Longest headers of a packet that is cut or joined.
+/// Maximum combined length in bytes of the IP and transport headers of a packet that is segmented or coalesced.
 const HEADERS: usize = 256;
 
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_TCP4: u8 = 1;
 const GSO_TCP6: u8 = 4;
 const GSO_UDP: u8 = 5;
-/// Marks that the first packet says that its sender has slowed down (RFC 3168).
+/// Flag for a first segment that has the TCP CWR (congestion window reduced) bit set (RFC 3168).
 const GSO_ECN: u8 = 0x80;
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
-/// Where the checksum lies in a transport header.
+/// Offset of the checksum in the TCP header and in the UDP header.
 const TCP_CHECKSUM: usize = 16;
 const UDP_CHECKSUM: usize = 6;
 const UDP_HEADER: usize = 8;
 
-/// A packet that is not as its headers say.
+/// The error for a packet that is inconsistent with its headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a packet is not as its headers say")]
 pub struct Malformed;
 
-/// What the header says, numbers in the host's byte order.
+/// A decoded `struct virtio_net_hdr`. Its fields are encoded in host byte order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Offload {
     flags: u8,
@@ -74,7 +75,7 @@ impl Offload {
     }
 }
 
-/// Source and destination of an IP packet.
+/// Returns the source and destination addresses of an IP packet.
 pub fn addresses(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     let four = |at: usize| Some(IpAddr::from(<[u8; 4]>::try_from(packet.get(at..at + 4)?).ok()?));
     let six = |at: usize| Some(IpAddr::from(<[u8; 16]>::try_from(packet.get(at..at + 16)?).ok()?));
@@ -85,7 +86,7 @@ pub fn addresses(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     }
 }
 
-/// Where both addresses lie in a header.
+/// Returns the byte range of the source and destination addresses in an IP header.
 const fn address_range(six: bool) -> std::ops::Range<usize> {
     if six { 8..40 } else { 12..20 }
 }
@@ -94,7 +95,7 @@ fn big_endian(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
-/// Writes the length of a packet into its IP header, and the header's checksum.
+/// Writes the packet length into an IP header and, for IPv4, updates the header checksum.
 fn set_length(headers: &mut [u8], six: bool, transport: usize, length: usize) {
     if six {
         headers[4..6].copy_from_slice(&((length - 40) as u16).to_be_bytes());

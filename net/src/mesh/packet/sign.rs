@@ -1,28 +1,29 @@
-//! What nodes say to each other within the tunnel, by the port that clients cross by: that they are there, and which packets come whole.
-//! One of a release before takes it for no client's packet, and says nothing.
+//! Liveness and path MTU probes, which nodes exchange inside the tunnel on the VXLAN port. A node running an older
+//! release sees an invalid client packet and does not respond.
 
-/// Bytes around it in a packet: IPv6 40, UDP 8.
+/// Length in bytes of the headers around a probe: 40 for IPv6 and 8 for UDP.
 const AROUND: usize = 48;
 const HERE: u8 = 0;
 const ASK: u8 = 1;
 const CAME: u8 = 2;
 const STRAYED: u8 = 3;
 
-/// One thing said.
+/// A control message between two nodes of the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sign {
-    /// "I am there." It is not empty, and so it is answered within ten seconds by WireGuard itself.
+    /// Shows that the sender is alive. The packet is not empty, so WireGuard itself responds within 10 s.
     Here,
-    /// "You are elsewhere than you say: let me hear from you now and then, or I lose you."
+    /// Notifies the receiver that its observed endpoint differs from the advertised one, so it must send periodic
+    /// keepalives to stay reachable.
     Strayed,
-    /// "This packet has so many bytes."
+    /// An MTU probe, padded so that its IP packet has this size in bytes.
     Ask(u16),
-    /// "One of so many has come."
+    /// Acknowledges an MTU probe of this size in bytes.
     Came(u16),
 }
 
 impl Sign {
-    /// What the datagram holds: of a question as much as makes its packet so long.
+    /// Encodes the probe as a UDP payload. An MTU request is padded to the packet size that it tests.
     pub fn datagram(self) -> Vec<u8> {
         let (kind, length, size) = match self {
             Self::Here => return vec![HERE],
@@ -36,7 +37,7 @@ impl Sign {
         datagram
     }
 
-    /// What a datagram says; `None`: nothing, or it was cut.
+    /// Decodes a UDP payload. Returns `None` if it is not a probe or is truncated.
     pub fn read(datagram: &[u8]) -> Option<Self> {
         match *datagram {
             [HERE] => Some(Self::Here),

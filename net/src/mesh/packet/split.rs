@@ -1,4 +1,4 @@
-//! Cuts what the kernel hands over into packets that fit into the tunnel.
+//! Segments the large (GSO) packets from the kernel into packets that fit in the tunnel.
 
 use super::{
     GSO_TCP4, GSO_TCP6, GSO_UDP, HEADER, HEADERS, Malformed, NEEDS_CHECKSUM, Offload, SLACK, TCP, TCP_CHECKSUM, UDP,
@@ -8,7 +8,7 @@ use super::{
 const FIN_AND_PSH: u8 = 0x09;
 const CWR: u8 = 0x80;
 
-/// How a packet is cut.
+/// The parameters for segmenting one GSO packet.
 #[derive(Debug, Clone, Copy)]
 struct Shape {
     six: bool,
@@ -18,11 +18,14 @@ struct Shape {
     size: usize,
 }
 
-/// Hands over each packet that the first `length` bytes hold, checksums made, padded with zeros to a multiple of sixteen
-/// as far as `mtu` allows. Behind them [`SLACK`] bytes must be free. All but the last have one length.
+/// Segments the packet in the first `length` bytes of `buffer`, which start with a virtio header, and calls `each` for
+/// every segment.
+///
+/// Segments have complete checksums and are padded with zeros to a multiple of 16 bytes, as far as `mtu` allows. All
+/// but the last have the same length. `buffer` needs [`PADDING`] spare bytes after the packet.
 ///
 /// # Errors
-/// [`Malformed`], before the first packet.
+/// Returns [`Malformed`] if the packet is inconsistent with its headers. In that case `each` is never called.
 pub fn split(buffer: &mut [u8], length: usize, mtu: usize, mut each: impl FnMut(&[u8])) -> Result<(), Malformed> {
     let offload = buffer.get(..length).and_then(Offload::read).ok_or(Malformed)?;
     let packet = buffer.get_mut(HEADER..length + SLACK).ok_or(Malformed)?;
@@ -40,7 +43,7 @@ pub fn split(buffer: &mut [u8], length: usize, mtu: usize, mut each: impl FnMut(
     let payload = length - shape.headers;
     let count = payload.div_ceil(shape.size).max(1);
     for index in 0..count {
-        // Its headers take the place of what has been handed over already.
+        // The headers of this segment overwrite data that was already passed to `each`.
         let start = index * shape.size;
         let end = (start + shape.headers + shape.size).min(length);
         let segment = &mut packet[start..end];
@@ -51,7 +54,7 @@ pub fn split(buffer: &mut [u8], length: usize, mtu: usize, mut each: impl FnMut(
     Ok(())
 }
 
-/// Hands over a packet with zeros behind it, and puts back what was there.
+/// Calls `each` with a zero-padded packet, then restores the bytes that the padding overwrote.
 fn padded(packet: &mut [u8], start: usize, length: usize, mtu: usize, each: &mut impl FnMut(&[u8])) {
     let whole = length.next_multiple_of(SLACK).min(mtu.max(length));
     let mut behind = [0; SLACK];
@@ -63,7 +66,7 @@ fn padded(packet: &mut [u8], start: usize, length: usize, mtu: usize, each: &mut
     packet[end..start + whole].copy_from_slice(behind);
 }
 
-/// Makes the checksum that the kernel has only begun: in its place lies the sum of the pseudo-header.
+/// Completes a partial checksum. The kernel has stored only the pseudo-header sum in the checksum field.
 fn complete(packet: &mut [u8], offload: Offload) -> Result<(), Malformed> {
     let (start, offset) = (usize::from(offload.checksum_start), usize::from(offload.checksum_offset));
     let sum = checksum::sum(packet.get(start..).ok_or(Malformed)?, 0);
@@ -98,7 +101,7 @@ fn shape(packet: &[u8], offload: Offload) -> Option<Shape> {
     (fits && is_whole && offload.size > 0).then_some(Shape { six, udp, transport, headers, size: offload.size.into() })
 }
 
-/// Makes a segment's headers its own.
+/// Updates the IP ID, lengths, TCP sequence number, TCP flags and checksums of one segment.
 fn finish(segment: &mut [u8], shape: Shape, index: usize, is_last: bool) {
     let Shape { six, udp, transport, size, .. } = shape;
     let length = segment.len();

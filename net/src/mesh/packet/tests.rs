@@ -1,11 +1,11 @@
-//! Cutting and joining, against a reference and against each other.
+//! Tests segmentation and coalescing against reference packets and against each other.
 
 use proptest::prelude::*;
 
 use super::split::split;
 use super::*;
 
-/// A packet with right checksums.
+/// Builds a TCP or UDP packet with valid checksums.
 fn packet(six: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
     let transport = if six { 40 } else { 20 };
     let header = if udp { UDP_HEADER } else { 32 };
@@ -39,7 +39,7 @@ fn packet(six: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec
     packet
 }
 
-/// What the coalescer writes of packets, each write in one piece.
+/// Coalesces `packets` and returns the bytes of each resulting write.
 fn joined(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let buffer = packets.concat();
     let mut coalescer = Coalescer::new(true);
@@ -56,7 +56,7 @@ fn joined(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
     writes
 }
 
-/// What comes out when the kernel's form is cut again, without padding.
+/// Segments a coalesced packet and returns the segments without padding.
 fn cut(written: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
     let mut buffer = written.to_vec();
     buffer.resize(written.len() + SLACK, 0xaa);
@@ -72,7 +72,7 @@ fn cut(written: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
     Ok(packets)
 }
 
-/// Packets of one flow that follow each other.
+/// Builds consecutive packets of one flow.
 fn stream(six: bool, udp: bool, size: usize, payload: &[u8]) -> Vec<Vec<u8>> {
     let last = payload.len().div_ceil(size);
     let each = |(index, part): (usize, &[u8])| {
@@ -136,7 +136,7 @@ proptest! {
             let at = at % packet.len();
             packet[at] = byte;
         }
-        // Nothing is lost, whatever it says.
+        // Whatever the headers contain, the output is never larger than the input.
         let total: usize = packets.iter().map(Vec::len).sum();
         let written: usize = joined(&packets).iter().map(|write| write.len() - HEADER).sum();
         prop_assert!(written <= total);
@@ -162,12 +162,12 @@ fn what_does_not_belong_together_stays_apart() {
     let mut broken = at(100, 0x10);
     *broken.last_mut().unwrap() ^= 1;
     assert_eq!(count(&[at(0, 0x10), broken]), 2, "a wrong checksum stays wrong");
-    // Another flow in between does not matter; an acknowledgement of the same does.
+    // A packet of another flow does not interrupt coalescing, but a bare ACK of the same flow does.
     let other = packet(true, false, 0, 0x10, &[1; 10]);
     assert_eq!(count(&[at(0, 0x10), other, at(100, 0x10)]), 2);
     let bare = packet(false, false, 100, 0x10, &[]);
     assert_eq!(count(&[at(0, 0x10), bare, at(100, 0x10)]), 3);
-    // One that is shorter is the last.
+    // A shorter packet ends the group.
     let short = packet(false, false, 100, 0x10, &[7; 50]);
     assert_eq!(count(&[at(0, 0x10), short, at(150, 0x10)]), 2);
 }

@@ -1,35 +1,38 @@
-//! Clients' packets within the tunnel: in VXLAN (RFC 7348) between the inner addresses of two nodes.
+//! Encapsulates the packets of published-port clients in VXLAN (RFC 7348) between the inner addresses of two nodes.
 //!
-//! A client's address is nobody's in the tunnel, which carries only what is from an address of its sender's. So another packet
-//! goes around it, of the form that the kernel's own VXLAN devices have.
+//! The tunnel accepts only packets whose source address belongs to the sending peer, and no peer owns a client's
+//! address. Client packets are therefore wrapped in an outer packet, in the same format that the kernel's VXLAN
+//! interfaces use.
 
 use std::net::Ipv6Addr;
 use std::ops::Range;
 
 use super::{SLACK, UDP, big_endian};
 
-/// VXLAN's port.
+/// The standard VXLAN UDP port.
 pub const PORT: u16 = 4789;
-/// Which network it is, of VXLAN's 16 million.
+/// The 24-bit VXLAN network identifier.
 const NETWORK: u32 = 0x6f_7263;
 const IP: usize = 40;
-/// Bytes of VXLAN's own header and of the link header behind it.
+/// Combined length in bytes of the VXLAN header and the inner Ethernet header.
 const AROUND: usize = 8 + super::frame::LINK;
 
-/// Puts a client's packet into another one, in place of what the buffer holds; padded with zeros to a multiple of sixteen.
+/// Encapsulates a client packet in IPv6, UDP and VXLAN, replacing the contents of `buffer`. The result is padded with
+/// zeros to a multiple of 16 bytes.
 pub fn wrap(packet: &[u8], from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     begin(AROUND + packet.len(), from, to, buffer);
     enclose(packet, buffer);
     buffer.resize(buffer.len().next_multiple_of(SLACK), 0);
 }
 
-/// Puts a datagram between two inner addresses into the buffer, in place of what that holds.
+/// Builds an IPv6 UDP packet between two inner addresses with `datagram` as its payload, replacing the contents of
+/// `buffer`.
 pub fn packet_of(datagram: &[u8], from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     begin(datagram.len(), from, to, buffer);
     buffer.extend(datagram);
 }
 
-/// The headers of a datagram of so many bytes.
+/// Replaces the contents of `buffer` with the IPv6 and UDP headers for a payload of `length` bytes.
 fn begin(length: usize, from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     let behind = (8 + length) as u16;
     buffer.clear();
@@ -41,11 +44,11 @@ fn begin(length: usize, from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     buffer.extend(PORT.to_be_bytes());
     buffer.extend(PORT.to_be_bytes());
     buffer.extend(behind.to_be_bytes());
-    // The tunnel lets nothing through that was changed: a checksum would say no more (RFC 6935).
+    // The tunnel already authenticates every packet, so the UDP checksum is left at zero (RFC 6935).
     buffer.extend([0, 0]);
 }
 
-/// Appends what a datagram holds that carries a client's packet.
+/// Appends a VXLAN header, an Ethernet header and the client packet to `buffer`.
 pub fn enclose(packet: &[u8], buffer: &mut Vec<u8>) {
     let is_six = packet.first().is_some_and(|first| first >> 4 == 6);
     buffer.extend([8, 0, 0, 0]);
@@ -54,7 +57,7 @@ pub fn enclose(packet: &[u8], buffer: &mut Vec<u8>) {
     buffer.extend(packet);
 }
 
-/// Where in such a datagram the client's packet lies.
+/// Returns the range of the client's IP packet in a VXLAN datagram, or `None` if the datagram is invalid.
 pub fn client(datagram: &[u8]) -> Option<Range<usize>> {
     let is_ours = datagram.first() == Some(&8) && datagram.get(4..7) == NETWORK.to_be_bytes().get(1..);
     let inner = datagram.get(AROUND..).filter(|_| is_ours)?;
@@ -66,10 +69,11 @@ pub fn client(datagram: &[u8]) -> Option<Range<usize>> {
     (20..=inner.len()).contains(&length).then_some(AROUND..AROUND + length)
 }
 
-/// Where in a packet the datagram lies; `None` where this is no such packet between these two.
+/// Returns the range of the UDP payload, or `None` if `packet` is not a UDP packet from `from` to `to` on the VXLAN
+/// port.
 ///
-/// The source port must be [`PORT`], which netd holds: where the kernel carries the mesh, any user of a node can send from its inner
-/// address (moby CVE-2026-92542).
+/// The source port must also be [`PORT`], which netd holds. With kernel WireGuard, any user on a node can send from its
+/// inner address (moby CVE-2026-92542).
 pub fn between(packet: &[u8], from: Ipv6Addr, to: Ipv6Addr) -> Option<Range<usize>> {
     let is_between = packet.first()? >> 4 == 6
         && packet.get(6) == Some(&UDP)

@@ -1,5 +1,5 @@
-//! Who gets into a registry, and how far: users by their passwords, or by tokens that the registry gives at `/token`
-//! (<https://distribution.github.io/distribution/spec/auth/token/>).
+//! Registry authentication and authorization. Clients use a password, or a bearer token that the registry issues at
+//! `/token` (<https://distribution.github.io/distribution/spec/auth/token/>).
 
 use std::time::SystemTime;
 
@@ -13,35 +13,35 @@ use crate::error::Result;
 use crate::registry::serve::answer::{self, Answer, with};
 use crate::registry::serve::route::{self, Route};
 
-/// Where tokens are given.
+/// Path of the token endpoint.
 const TOKENS: &str = "/token";
-/// What the registry calls itself in them.
+/// The `service` name that the registry sends in its token challenge.
 const SERVICE: &str = "orca-registry";
-/// What users may do.
+/// The actions that authenticated users may perform.
 const ALL: &[&str] = &["pull", "push", "delete", "*"];
 
-/// Who sent a request that was admitted.
+/// The kind of client that sent an authorized request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admitted {
-    /// A user, by password or token.
+    /// A user, authenticated by password or token.
     User,
-    /// Anybody, with the token that a public registry gives without a password.
+    /// An anonymous client, using the token that a public registry issues without a password.
     Anonymous,
 }
 
-/// The gate of a registry.
+/// Authenticates and authorizes registry requests.
 pub struct Gate {
     users: Users,
     tokens: Tokens,
-    /// Everybody may pull.
+    /// Whether anonymous clients may pull.
     public: bool,
 }
 
 impl Gate {
-    /// Of these users; with `public` everybody may pull.
+    /// Creates an authenticator for `users`. If `public` is true, anonymous clients may pull.
     ///
     /// # Errors
-    /// [`Error::Io`](crate::Error::Io) without randomness.
+    /// Returns [`Error::Io`](crate::Error::Io) if the token signing key cannot be generated.
     pub fn new(users: Users, public: bool) -> Result<Gate> {
         Ok(Gate { users, tokens: Tokens::new()?, public })
     }
@@ -51,11 +51,11 @@ impl Gate {
         self.users.must_hash(headers)
     }
 
-    /// Lets a request in; the error is the answer to one that isn't, or that was for a token. Who may not pull where a blob is to be taken
-    /// over from comes to upload it.
+    /// Authorizes a request. A cross-repository blob mount becomes a normal upload if the client may not pull from the
+    /// source repository.
     ///
     /// # Errors
-    /// The answer.
+    /// Returns the response to send if the request is rejected or is for the token endpoint.
     pub async fn admit<B>(&self, request: &mut Request<B>, is_tls: bool) -> std::result::Result<Admitted, Answer> {
         let (method, uri, headers) = (request.method(), request.uri(), request.headers());
         if uri.path() == TOKENS {
@@ -79,7 +79,7 @@ impl Gate {
         Ok(if claims.sub.is_empty() { Admitted::Anonymous } else { Admitted::User })
     }
 
-    /// Gives a token for as much of what is asked for as the user may do.
+    /// Issues a token for the requested scopes, limited to the actions that the client is allowed.
     async fn token(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Answer {
         if method != Method::GET {
             let message = "tokens are given for a password: GET";
@@ -102,7 +102,7 @@ impl Gate {
     }
 }
 
-/// The repository that a request is about, without a name the list of all of them, and what it does there.
+/// Returns the repository and action that a request needs access to. An empty name stands for the catalog.
 fn wanted(method: &Method, path: &str) -> Option<(String, &'static str)> {
     let name = match route::parse(path).ok()? {
         Route::Base => return None,
@@ -124,7 +124,8 @@ fn wanted(method: &Method, path: &str) -> Option<(String, &'static str)> {
     ))
 }
 
-/// Whoever has a token is let in; the list of repositories is for users.
+/// Returns whether a token grants the required scope. Any token suffices if no scope is required. The catalog is only
+/// available to authenticated users.
 fn suffices(claims: &Claims, wanted: Option<&(String, &'static str)>) -> bool {
     match wanted {
         Some((name, _)) if name.is_empty() => !claims.sub.is_empty(),
@@ -133,10 +134,10 @@ fn suffices(claims: &Claims, wanted: Option<&(String, &'static str)>) -> bool {
     }
 }
 
-/// 401, with where a token is given and what it must allow.
+/// Builds a 401 response whose challenge names the token endpoint and the required scope.
 fn challenge(headers: &HeaderMap, is_tls: bool, wanted: Option<&(String, &'static str)>) -> Answer {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    // Before it may be one that ends TLS.
+    // A reverse proxy in front of the registry may terminate TLS.
     let is_tls = is_tls || text("x-forwarded-proto") == Some("https");
     let scheme = if is_tls { "https" } else { "http" };
     let host = text("host").unwrap_or_default();
@@ -216,7 +217,7 @@ mod tests {
             assert_eq!(ask(&closed, method, path, &granted).await.is_ok(), is_let_in, "{method} {path}");
         }
         assert!(ask(&closed, "GET", "/v2/a/tags/list", &ana).await.is_ok(), "a password does as well");
-        // A blob is taken over only from where one may pull.
+        // Mounting a blob requires pull access to the source repository.
         for (from, authorization, is_taken) in
             [("c", &granted, true), ("other", &granted, false), ("a%2Fother", &granted, false), ("other", &ana, true)]
         {

@@ -1,4 +1,5 @@
-//! Manifests of a registry: what they hold on to must be there, and what they say about others is listed with those.
+//! The registry's manifest endpoints. A manifest is accepted only if the content it references exists. A manifest with
+//! a `subject` is listed among that subject's referrers.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::registry::serve::route::Wanted;
 const SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
 
-/// A manifest or index, as far as a registry looks at it.
+/// The fields of a manifest or index that the registry needs.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Document {
@@ -38,13 +39,13 @@ pub struct Document {
 #[derive(Deserialize)]
 struct Layer {
     digest: Digest,
-    /// Where else it is: such a layer need not be here.
+    /// External URLs of a foreign layer. Such a layer does not have to be in the registry.
     #[serde(default)]
     urls: Vec<String>,
 }
 
 impl Document {
-    /// Reads one.
+    /// Parses a manifest or index. Only schema version 2 is supported.
     pub fn parse(bytes: &[u8]) -> Result<Document> {
         let document: Document = crate::manifest::parse_json("the manifest", bytes)?;
         match document.schema_version {
@@ -53,24 +54,24 @@ impl Document {
         }
     }
 
-    /// The blobs that must be there with it.
+    /// Returns the blobs that must exist in the repository: the config and all layers except foreign ones.
     fn blobs(&self) -> impl Iterator<Item = &Digest> {
         let layers = self.layers.iter().filter(|layer| layer.urls.is_empty()).map(|layer| &layer.digest);
         self.config.iter().map(|config| &config.digest).chain(layers)
     }
 
-    /// All blobs that it keeps, those that may be elsewhere too.
+    /// Returns all blobs that the manifest references, including foreign layers.
     pub fn keeps(&self) -> impl Iterator<Item = Digest> {
         let layers = self.layers.iter().map(|layer| layer.digest);
         self.config.iter().map(|config| config.digest).chain(layers)
     }
 
-    /// The manifests of an index.
+    /// Returns the digests of the manifests that an index lists.
     pub fn children(&self) -> Vec<Digest> {
         self.manifests.iter().map(|child| child.digest).collect()
     }
 
-    /// What it says something about.
+    /// Returns the digest of the manifest that this one refers to, for example the image that a signature signs.
     pub fn subject(&self) -> Option<Digest> {
         self.subject.as_ref().map(|subject| subject.digest)
     }
@@ -82,7 +83,7 @@ impl Document {
 }
 
 impl Registry {
-    /// `GET` and `HEAD`.
+    /// Handles `GET` and `HEAD` requests for a manifest.
     pub(super) fn get_manifest(&self, method: &Method, name: &str, wanted: &Wanted) -> Result<Answer> {
         let repository = self.repository(name);
         let Some(digest) = meant(&repository, wanted) else { return Ok(answer::no_manifest()) };
@@ -93,7 +94,7 @@ impl Registry {
         }
     }
 
-    /// `PUT`.
+    /// Handles a `PUT` request: validates and stores the manifest, and tags it if it was pushed by tag.
     pub(super) fn put_manifest(
         &self,
         name: &str,
@@ -143,7 +144,8 @@ impl Registry {
         })
     }
 
-    /// `DELETE`: a tag alone, or a manifest with all tags that mean it.
+    /// Handles a `DELETE` request. A tag removes only that tag. A digest removes the manifest and all tags that point
+    /// to it.
     pub(super) fn delete_manifest(&self, name: &str, wanted: &Wanted) -> Result<Answer> {
         let repository = self.repository(name);
         let digest = match wanted {
@@ -162,7 +164,7 @@ impl Registry {
         Ok(answer::bare(StatusCode::ACCEPTED))
     }
 
-    /// Which manifests say something about another one, as an index.
+    /// Responds with an index of the manifests that refer to `subject`, optionally filtered by artifact type.
     pub(super) fn referrers(&self, name: &str, subject: &Digest, wanted: Option<&str>) -> Result<Answer> {
         let wanted = wanted.map(|wanted| wanted.replace("%2F", "/").replace("%2f", "/").replace("%2B", "+"));
         let mut manifests = Vec::new();

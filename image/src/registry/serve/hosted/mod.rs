@@ -1,13 +1,13 @@
-//! A registry: repositories on disk, pushed to and pulled from by the OCI distribution specification 1.1.
+//! A registry that stores repositories on disk and implements the OCI distribution specification 1.1.
 //!
 //! ```text
-//! lock                                 held by the one process that serves the directory
+//! lock                                 locked by the process that serves the directory
 //! blobs/sha256/<hex>                   manifests, configs, layers
-//! staging/                             uploads that are not whole; emptied on open
-//! repositories/<name>/_manifests/<hex> what it has · _blobs/<hex> · _tags/<tag> · _referrers/<hex>/<hex>
+//! staging/                             incomplete uploads; emptied on open
+//! repositories/<name>/                 _manifests/<hex>, _blobs/<hex>, _tags/<tag>, _referrers/<hex>/<hex>
 //! ```
 //!
-//! A repository gives only what was pushed to it, whatever else the store has.
+//! A repository serves only the content that was pushed to it, even though the blob store is shared.
 
 mod gate;
 mod manifests;
@@ -44,26 +44,26 @@ use crate::manifest::DOCUMENT_LIMIT;
 use crate::snapshot::remove_tree;
 
 const VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
-/// Entries of one page, where the client names no number, and at most.
+/// Default and maximum number of entries in one page of a listing.
 const PAGE: usize = 1000;
 /// How long a client may take to send a manifest.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A registry.
+/// An OCI registry backed by a directory.
 pub struct Registry {
     content: Arc<ContentStore>,
     repositories: PathBuf,
     uploads: Uploads,
-    /// Taken shared by who adds content that nothing names yet, and alone to collect.
+    /// Read-locked while adding content that nothing references yet, and write-locked during garbage collection.
     sweeping: Arc<RwLock<()>>,
     _lock: File,
 }
 
 impl Registry {
-    /// Opens or makes the registry in `dir`.
+    /// Opens the registry in `dir`, creating it if necessary.
     ///
     /// # Errors
-    /// [`Error::StoreBusy`] if another process serves it, [`Error::Io`].
+    /// Returns [`Error::StoreBusy`] if another process serves the directory, or [`Error::Io`].
     pub fn open(dir: &Path) -> Result<Registry> {
         let unopened = |error| Error::io("open", dir.display(), error);
         match crate::permissions::ensure_dir(dir, 0o700) {
@@ -89,7 +89,7 @@ impl Registry {
         Repository::new(&self.repositories, name)
     }
 
-    /// Answers a request of somebody who may make it.
+    /// Handles a request. The caller must have authorized it.
     pub async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Answer {
         let (parts, body) = request.into_parts();
         let answer = match route::parse(parts.uri.path()) {
@@ -172,7 +172,8 @@ impl Registry {
             Route::Blob { name, digest } if reads => {
                 let repository = self.repository(&name);
                 if method == Method::HEAD {
-                    // Who finds it here does not send it, and it waits for another manifest.
+                    // A client that finds the blob will skip uploading it, so restart the grace period until the
+                    // client's manifest arrives.
                     let _shared = self.sweeping.read().unwrap_or_else(PoisonError::into_inner);
                     repository.renew(Kind::Blobs, &digest);
                 }
@@ -194,7 +195,7 @@ impl Registry {
     }
 }
 
-/// One page of sorted names, with where the next one is.
+/// Builds one page of a sorted listing, with a `Link` header if there is a next page.
 fn page(path: &str, key: &str, mut value: serde_json::Value, names: Vec<String>, query: Option<&str>) -> Answer {
     let wanted = route::parameter(query, "n").and_then(|number| number.parse::<usize>().ok()).unwrap_or(PAGE).min(PAGE);
     let last = route::parameter(query, "last").map(|last| last.replace("%2F", "/").replace("%2f", "/"));

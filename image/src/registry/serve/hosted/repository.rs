@@ -1,6 +1,8 @@
-//! One repository on disk: which manifests and blobs it has, what its tags mean, what refers to what. The content is elsewhere.
+//! On-disk metadata of one repository: its manifests, blobs, tags and referrers. The content itself is in the shared
+//! blob store.
 //!
-//! No component of a repository's name begins with `_`, so what does is never another repository.
+//! No component of a repository name starts with `_`, so the metadata directories cannot collide with a nested
+//! repository.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,10 +15,10 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::reference::is_repository;
 
-/// Numbers the files in which tags are written before they are one: several may be given a meaning at once.
+/// Counter that makes the names of temporary tag files unique, because tags may be set concurrently.
 static STAGED: AtomicU64 = AtomicU64::new(0);
 
-/// What a repository has.
+/// The kind of content that is linked into a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Manifests,
@@ -32,13 +34,13 @@ impl Kind {
     }
 }
 
-/// A repository.
+/// A repository's metadata directory.
 pub struct Repository {
     dir: PathBuf,
 }
 
 impl Repository {
-    /// The one of this name below `root`, which there need not be yet.
+    /// Returns a handle to the repository `name` under `root`. The repository does not have to exist yet.
     pub fn new(root: &Path, name: &str) -> Repository {
         Repository { dir: root.join(name) }
     }
@@ -47,32 +49,32 @@ impl Repository {
         self.dir.join(kind.dir()).join(digest.hex())
     }
 
-    /// Whether it has it.
+    /// Returns whether the manifest or blob is linked into this repository.
     pub fn has(&self, kind: Kind, digest: &Digest) -> bool {
         self.path(kind, digest).exists()
     }
 
-    /// Notes that it has it.
+    /// Links a manifest or blob into this repository.
     pub fn link(&self, kind: Kind, digest: &Digest) -> Result<()> {
         touch(&self.path(kind, digest))
     }
 
-    /// Forgets that it has it; whether it had.
+    /// Unlinks a manifest or blob from this repository. Returns whether it was linked.
     pub fn unlink(&self, kind: Kind, digest: &Digest) -> Result<bool> {
         remove(&self.path(kind, digest))
     }
 
-    /// All that it has of a kind, and since when it is new.
+    /// Returns all linked digests of one kind, each with the time when its link was created or last renewed.
     pub fn links(&self, kind: Kind) -> Result<Vec<(Digest, SystemTime)>> {
         links(&self.dir.join(kind.dir()))
     }
 
-    /// What a tag means.
+    /// Resolves a tag to a manifest digest.
     pub fn tag(&self, tag: &str) -> Option<Digest> {
         fs::read_to_string(self.dir.join("_tags").join(tag)).ok()?.trim().parse().ok()
     }
 
-    /// Makes a tag mean `digest`, all at once.
+    /// Atomically points a tag at `digest`.
     pub fn set_tag(&self, tag: &str, digest: &Digest) -> Result<()> {
         let dir = self.dir.join("_tags");
         let staged = self.dir.join(format!("_tag-{}", STAGED.fetch_add(1, Ordering::Relaxed)));
@@ -85,39 +87,40 @@ impl Repository {
         };
         self.renew_tagged(tag);
         write().map_err(|error| {
-            // It is there if anything was written.
+            // The temporary file may not have been created, so ignore errors.
             let _ = fs::remove_file(&staged);
             Error::io("write", dir.join(tag).display(), error)
         })?;
         sync_dir(&dir)
     }
 
-    /// Has something count as new again, if it is here.
+    /// Updates the timestamp of a link, if it exists, which restarts its grace period for garbage collection.
     pub fn renew(&self, kind: Kind, digest: &Digest) {
         let link = File::options().append(true).open(self.path(kind, digest));
-        // What was deleted is not to come back.
+        // Open without creating, so that a deleted link is not restored.
         let _ = link.and_then(|link| link.set_modified(SystemTime::now()));
     }
 
-    /// A manifest counts as new when a tag is taken from it: whoever has just been told of it can still pull it.
+    /// Renews the manifest that `tag` points to, before the tag is moved or removed. A client that has just resolved
+    /// the tag can then still pull the manifest.
     fn renew_tagged(&self, tag: &str) {
         self.tag(tag).iter().for_each(|digest| self.renew(Kind::Manifests, digest));
     }
 
-    /// Removes a tag; whether it was there.
+    /// Removes a tag. Returns whether it existed.
     pub fn remove_tag(&self, tag: &str) -> Result<bool> {
         self.renew_tagged(tag);
         remove(&self.dir.join("_tags").join(tag))
     }
 
-    /// All tags, in order.
+    /// Returns all tags, sorted.
     pub fn tags(&self) -> Result<Vec<String>> {
         let mut tags = names(&self.dir.join("_tags"))?;
         tags.sort();
         Ok(tags)
     }
 
-    /// Whether anything was ever pushed to it.
+    /// Returns whether anything was ever pushed to this repository.
     pub fn exists(&self) -> bool {
         self.dir.join(Kind::Manifests.dir()).is_dir() || self.dir.join(Kind::Blobs.dir()).is_dir()
     }
@@ -126,17 +129,17 @@ impl Repository {
         self.dir.join("_referrers").join(subject.hex()).join(manifest.hex())
     }
 
-    /// Notes that `manifest` says something about `subject`.
+    /// Records `manifest` as a referrer of `subject`.
     pub fn refer(&self, subject: &Digest, manifest: &Digest) -> Result<()> {
         touch(&self.referrer(subject, manifest))
     }
 
-    /// Forgets that it does.
+    /// Removes `manifest` from the referrers of `subject`. Returns whether it was one.
     pub fn unrefer(&self, subject: &Digest, manifest: &Digest) -> Result<bool> {
         remove(&self.referrer(subject, manifest))
     }
 
-    /// The manifests that say something about `subject`.
+    /// Returns the digests of the manifests that refer to `subject`.
     pub fn referrers(&self, subject: &Digest) -> Result<Vec<Digest>> {
         let mut found = links(&self.dir.join("_referrers").join(subject.hex()))?;
         found.sort();
@@ -144,7 +147,7 @@ impl Repository {
     }
 }
 
-/// The names of all repositories below `root`, in order.
+/// Returns the sorted names of all repositories under `root`.
 pub fn all(root: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let mut open = vec![String::new()];
@@ -179,7 +182,7 @@ fn links(dir: &Path) -> Result<Vec<(Digest, SystemTime)>> {
     let mut found = Vec::new();
     for name in names(dir)? {
         let Ok(digest) = Digest::from_hex(&name) else { continue };
-        // One that goes meanwhile is none any more.
+        // Skip a link that was removed after the directory was listed.
         let Ok(since) = fs::metadata(dir.join(&name)).and_then(|metadata| metadata.modified()) else { continue };
         found.push((digest, since));
     }

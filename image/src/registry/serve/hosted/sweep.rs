@@ -1,5 +1,5 @@
-//! Collection: blobs that no manifest of any repository names go, a day after they came; where that is wanted,
-//! manifests that no tag means any more go before them.
+//! Registry garbage collection. Removes blobs that no manifest in any repository references, one day after they were
+//! uploaded. Optionally removes untagged manifests first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -12,17 +12,18 @@ use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::DOCUMENT_LIMIT;
 
-/// How long a blob may wait for the manifest that names it, which comes behind the last layer. Uploads that go on are no part of that time.
+/// How long an unreferenced blob is retained while it waits for its manifest, which is pushed after the last layer. The
+/// time does not run while an upload to the same repository is in progress.
 pub const GRACE: Duration = Duration::from_secs(86_400);
 
-/// What goes when.
+/// Retention settings for one garbage collection run.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// How long a blob that has just come is left alone.
+    /// How long a newly uploaded blob is retained without being referenced.
     pub grace: Duration,
-    /// How long a manifest stays that no tag means any more; `None`: for ever, as others may name it by its digest.
+    /// How long an untagged manifest is retained. `None` retains it forever, because clients may refer to it by digest.
     pub untagged: Option<Duration>,
-    /// The time.
+    /// The current time.
     pub now: SystemTime,
 }
 
@@ -32,26 +33,27 @@ impl Rules {
     }
 }
 
-/// What a manifest has to do with others.
+/// The references from a manifest to other content.
 struct Ties {
     blobs: Vec<Digest>,
-    /// Those of an index.
+    /// The child manifests, if this is an index.
     manifests: Vec<Digest>,
-    /// What it says something about.
+    /// The manifest that this one refers to through its `subject` field.
     subject: Option<Digest>,
 }
 
 impl Registry {
-    /// Removes what nothing names. Returns how many blobs went.
+    /// Removes unreferenced content and returns the number of blobs removed.
     ///
     /// # Errors
-    /// [`crate::Error::Io`], and what is wrong with a manifest: nothing that it may name goes then.
+    /// Returns [`crate::Error::Io`], or an error for an invalid manifest. In that case, nothing that the manifest might
+    /// reference is removed.
     pub fn collect(&self, rules: Rules) -> Result<usize> {
         self.uploads.forget_old();
         let _alone = self.sweeping.write().unwrap_or_else(PoisonError::into_inner);
         let mut held = BTreeSet::new();
         for name in all(&self.repositories)? {
-            // Until it is here, an upload keeps what came before it: they may be of one image.
+            // An upload in progress protects the blobs uploaded before it, because they may belong to the same image.
             let now = self.uploads.since(&name).map_or(rules.now, |begun| begun.min(rules.now));
             self.collect_in(&self.repository(&name), Rules { now, ..rules }, &mut held)?;
         }
@@ -70,7 +72,7 @@ impl Registry {
             let document = Document::parse(&self.content.read(&digest, DOCUMENT_LIMIT)?)?;
             let blobs = document.keeps().collect();
             manifests.insert(digest, Ties { blobs, manifests: document.children(), subject: document.subject() });
-            // Platforms wait for their index, as layers do for their manifest.
+            // Per-platform manifests are pushed before their index, so they get the same grace period as layers.
             if rules.untagged.is_none_or(|age| rules.is_new(since, age.max(rules.grace))) {
                 wanted.push(digest);
             }
@@ -96,8 +98,8 @@ impl Registry {
     }
 }
 
-/// The manifests that are `wanted`, and those that have to do with one that stays: an index needs its manifests, and a
-/// signature and what it signs go together.
+/// Returns the manifests that are reachable from the given roots. An index retains its child manifests. A referrer,
+/// such as a signature, and its subject retain each other.
 fn kept(manifests: &BTreeMap<Digest, Ties>, mut wanted: Vec<Digest>) -> BTreeSet<Digest> {
     let mut about: BTreeMap<Digest, Vec<Digest>> = BTreeMap::new();
     for (digest, ties) in manifests {

@@ -9,7 +9,7 @@ use crate::reference::Reference;
 use crate::registry::{Credentials, End, Place, Proxies, PullRequest, PushRequest, Registries, Reporter, Settings};
 use crate::snapshot::Unpacker;
 
-/// A registry that is served on the loopback.
+/// Starts a registry on a loopback port.
 pub(crate) async fn serve(dir: &Path) -> (Arc<Registry>, SocketAddr) {
     let registry = Arc::new(Registry::open(dir).unwrap());
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
@@ -38,7 +38,7 @@ pub(crate) fn reporter() -> Reporter {
     Reporter::new(tokio::sync::mpsc::channel(1).0)
 }
 
-/// A store with one image of this name.
+/// Creates a store that contains one image called `name`.
 fn store(dir: &Path, name: &str) -> Arc<Store> {
     let store = Store::open(dir).unwrap();
     let mut archive = tar::Builder::new(Vec::new());
@@ -58,7 +58,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
     Arc::new(store)
 }
 
-/// One request, whose answer is read whole: status, a header, body.
+/// Sends one raw HTTP request and returns the complete response: status line, headers and body.
 async fn ask(address: SocketAddr, head: &str, body: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -96,7 +96,7 @@ async fn what_is_pushed_is_pulled_copied_deleted_and_collected() {
         PullRequest { reference: name.clone(), all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
     all.pull(&to, &Unpacker::InProcess, pull, &reporter()).await.unwrap();
     assert_eq!(from.get(&name.to_string()).unwrap().id, to.get(&name.to_string()).unwrap().id);
-    // Within the registry blobs are taken over, and nothing is sent.
+    // A copy within one registry mounts the blobs instead of uploading them.
     let place = |text: String| Place { reference: text.parse().unwrap(), credentials: None };
     let copy = format!("{address}/other/copy:2");
     all.copy(&End::Registry(place(name.to_string())), &End::Registry(place(copy.clone())), None).await.unwrap();
@@ -108,7 +108,7 @@ async fn what_is_pushed_is_pulled_copied_deleted_and_collected() {
     );
     assert!(ask(address, "GET /v2/_catalog?n=1&last=other%2Fcopy\n", "").await.contains(r#"["team/app"]"#));
     assert!(ask(address, "GET /v2/team/app/tags/list\n", "").await.contains(r#"{"name":"team/app","tags":["1"]}"#));
-    // What one repository gives up the other still has.
+    // Deleting the image from one repository does not affect the other.
     let blobs = registry.content.list().unwrap().len();
     assert_eq!(blobs, 3);
     assert!(ask(address, &format!("DELETE /v2/team/app/manifests/{digest}\n"), "").await.starts_with("HTTP/1.1 202"));
@@ -116,11 +116,11 @@ async fn what_is_pushed_is_pulled_copied_deleted_and_collected() {
     let rules = Rules { grace: GRACE, untagged: None, now: SystemTime::now() + 2 * GRACE };
     assert_eq!(registry.collect(rules).unwrap(), 0);
     assert!(ask(address, &format!("DELETE /v2/other/copy/manifests/{digest}\n"), "").await.starts_with("HTTP/1.1 202"));
-    // What has just come is left alone, but for the manifest that was deleted.
+    // Blobs within the grace period are retained. Only the deleted manifest is collected.
     assert_eq!(registry.collect(Rules { grace: 3 * GRACE, ..rules }).unwrap(), 1);
     assert_eq!(registry.collect(rules).unwrap(), 2);
     assert!(registry.content.list().unwrap().is_empty());
-    // What no repository has any more goes to the upload that was begun by asking for it.
+    // If the source repository no longer has a blob, the push reuses the upload session that the failed mount started.
     let reference: Reference = format!("{address}/team/again:1").parse().unwrap();
     from.tag(&name.to_string(), &reference, 2).unwrap();
     let push = PushRequest { reference, all_tags: false, platform: None, images: Vec::new(), credentials: None };
@@ -146,7 +146,7 @@ async fn uploads_go_on_where_they_were_and_lies_are_found_out() {
     let upload = location(&begun);
     let first = ask(address, &format!("PATCH {upload}\nContent-Range: 0-4\r\n"), "hello").await;
     assert!(first.starts_with("HTTP/1.1 202") && first.contains("range: 0-4"), "{first}");
-    // One that does not follow is refused, with where it is.
+    // A non-contiguous chunk is rejected, and the response reports the current offset.
     let gap = ask(address, &format!("PATCH {upload}\nContent-Range: 7-9\r\n"), "xyz").await;
     assert!(gap.starts_with("HTTP/1.1 416") && gap.contains("range: 0-4"), "{gap}");
     assert!(ask(address, &format!("GET {upload}\n"), "").await.contains("range: 0-4"));
@@ -159,12 +159,12 @@ async fn uploads_go_on_where_they_were_and_lies_are_found_out() {
         ask(address, &format!("GET /v2/a/blobs/{digest}\nRange: bytes=6-\r\n"), "").await.ends_with("\r\n\r\nworld")
     );
     assert!(ask(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"), "another's");
-    // A whole one, and one that is not what it says.
+    // A monolithic upload whose content does not match its digest.
     let lie = ask(address, &format!("POST /v2/a/blobs/uploads/?digest={digest}\n"), "lie").await;
     assert!(lie.starts_with("HTTP/1.1 400") && lie.contains("DIGEST_INVALID"), "{lie}");
     let mounted = ask(address, &format!("POST /v2/b/blobs/uploads/?mount={digest}&from=a\n"), "").await;
     assert!(mounted.starts_with("HTTP/1.1 201"), "{mounted}");
-    // One repository gives it up, and the other still has it.
+    // Deleting the blob from one repository does not affect the other.
     assert!(ask(address, &format!("DELETE /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 202"));
     assert!(ask(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"));
     assert!(ask(address, &format!("GET /v2/a/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 200"));
@@ -189,7 +189,7 @@ async fn layers_wait_for_one_that_takes_longer() {
     let late = Rules { grace: GRACE, untagged: None, now: SystemTime::now() + 2 * GRACE };
     assert_eq!(registry.collect(late).unwrap(), 0, "an upload to the same repository goes on");
     assert!(ask(address, &format!("DELETE {slow}\n"), "").await.starts_with("HTTP/1.1 204"));
-    // Who looks for a layer and finds it does not send it.
+    // A `HEAD` request renews a layer, because the client will then skip uploading it.
     let link = |digest: &Digest| dir.path().join("repositories/a/_blobs").join(digest.hex());
     for (_, digest) in [first, found] {
         let link = std::fs::File::options().append(true).open(link(&digest)).unwrap();
@@ -216,7 +216,7 @@ async fn manifests_name_what_is_there_and_say_things_about_others() {
         ask(address, &format!("POST /v2/a/blobs/uploads/?digest={empty}\n"), "{}").await.starts_with("HTTP/1.1 201")
     );
     assert!(ask(address, &put("1"), &manifest).await.starts_with("HTTP/1.1 201"));
-    // Tags come in pages, each of which says where the next one is.
+    // Tags are paginated, and each page links to the next.
     assert!(ask(address, &put("2"), &manifest).await.starts_with("HTTP/1.1 201"));
     let page = ask(address, "GET /v2/a/tags/list?n=1\n", "").await;
     assert!(page.contains(r#""tags":["1"]"#) && page.contains("link: </v2/a/tags/list?last=1&n=1>"), "{page}");
@@ -226,7 +226,7 @@ async fn manifests_name_what_is_there_and_say_things_about_others() {
     for bad in ["", "{}", r#"{"schemaVersion":1}"#, r#"{"schemaVersion":2,"mediaType":"x/y"}"#] {
         assert!(ask(address, &put("1"), bad).await.contains("MANIFEST_INVALID"), "{bad}");
     }
-    // A signature of it.
+    // Push a signature that refers to the manifest.
     let subject = Digest::of(manifest.as_bytes());
     let about = format!(
         r#"{{"schemaVersion":2,"artifactType":"x/signature","config":{config},"layers":[],"subject":{{"mediaType":"application/vnd.oci.image.manifest.v1+json","digest":"{subject}","size":{}}},"annotations":{{"k":"v"}}}}"#,
@@ -260,7 +260,7 @@ fn a_tag_is_given_by_several_at_once() {
 async fn what_lost_its_tag_goes_only_where_that_is_wanted() {
     let dir = tempfile::tempdir().unwrap();
     let (registry, address) = serve(dir.path()).await;
-    // A manifest of one layer, which says something about another one or holds some.
+    // Pushes a manifest with one layer. `more` adds a `subject` or child manifests.
     let put = async |tag: Option<&str>, layer: &str, more: &str| {
         let blob = Digest::of(layer.as_bytes());
         ask(address, &format!("POST /v2/a/blobs/uploads/?digest={blob}\n"), layer).await;

@@ -1,4 +1,5 @@
-//! Tokens: what a client shows instead of a password, for a while and for some repositories (JSON Web Tokens, RFC 7519, by HS256).
+//! Short-lived bearer tokens, scoped to repositories, that clients send instead of a password. They are JSON Web Tokens
+//! (RFC 7519) signed with HS256.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-/// How long a token is good for.
+/// How long a token is valid.
 pub const LIFE: Duration = Duration::from_secs(300);
-/// The longest one that is looked at.
+/// Maximum accepted length of a token, in bytes.
 const LENGTH_MAX: usize = 16 << 10;
-/// The most repositories of one token.
+/// Maximum number of scopes in one token.
 const SCOPES_MAX: usize = 64;
 
-/// What may be done with one repository.
+/// The actions that a token allows on one repository.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     #[serde(rename = "type")]
@@ -26,19 +27,19 @@ pub struct Access {
     actions: Vec<String>,
 }
 
-/// What a token says.
+/// The JWT claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The user; empty: anybody.
+    /// The user name. Empty for an anonymous client.
     #[serde(default)]
     pub sub: String,
-    /// When it ends: seconds since the epoch.
+    /// Expiry time, in seconds since the Unix epoch.
     exp: u64,
     access: Vec<Access>,
 }
 
 impl Access {
-    /// Reads `repository:NAME:ACTION,ACTION`, as far as `allowed` goes.
+    /// Parses a scope of the form `repository:NAME:ACTION,ACTION`. Actions that are not in `allowed` are dropped.
     pub fn parse(scope: &str, allowed: &[&str]) -> Option<Access> {
         let (kind, rest) = scope.split_once(':')?;
         let (name, actions) = rest.rsplit_once(':')?;
@@ -48,28 +49,28 @@ impl Access {
 }
 
 impl Claims {
-    /// Whether it lets one do `action` with the repository `name`.
+    /// Returns whether the token allows `action` on the repository `name`.
     pub fn allow(&self, name: &str, action: &str) -> bool {
         let fits = |access: &&Access| access.kind == "repository" && access.name == name;
         self.access.iter().filter(fits).any(|access| access.actions.iter().any(|own| own == action))
     }
 }
 
-/// Who gives tokens, and knows its own again.
+/// Issues and verifies tokens with an HMAC key.
 pub struct Tokens(hmac::Key);
 
 impl Tokens {
-    /// With a key of this process, which nobody else has.
+    /// Creates an issuer with a random key that exists only in this process.
     ///
     /// # Errors
-    /// [`Error::Io`] without randomness.
+    /// Returns [`Error::Io`] if the system's random number generator fails.
     pub fn new() -> Result<Tokens> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
         key.map(Tokens)
             .map_err(|_| Error::io("make", "a key for tokens", std::io::Error::other("there is no randomness")))
     }
 
-    /// A token for `user`, from `now` on.
+    /// Issues a token for `user` that expires [`LIFE`] after `now`.
     pub fn grant(&self, user: &str, access: Vec<Access>, now: SystemTime) -> Result<String> {
         let exp = seconds(now + LIFE);
         let access = access.into_iter().take(SCOPES_MAX).collect();
@@ -80,7 +81,7 @@ impl Tokens {
         Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// What a token says, if it is one of these and good at `now`.
+    /// Returns a token's claims if this issuer signed it and it has not expired at `now`.
     pub fn read(&self, token: &str, now: SystemTime) -> Option<Claims> {
         let (text, signature) = token.rsplit_once('.').filter(|_| token.len() <= LENGTH_MAX)?;
         hmac::verify(&self.0, text.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;

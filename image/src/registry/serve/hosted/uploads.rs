@@ -1,4 +1,4 @@
-//! Uploads to a registry, and blobs that it takes over from another of its repositories.
+//! The registry's blob upload endpoints, including cross-repository mounts.
 
 use std::sync::{Arc, PoisonError};
 
@@ -14,10 +14,10 @@ use crate::registry::serve::route;
 use crate::registry::serve::uploads::{at, created, digest};
 
 impl Registry {
-    /// `POST`: begins an upload, takes a whole one, or a blob of another repository.
+    /// Handles `POST`: starts an upload session, accepts a monolithic upload, or mounts a blob from another repository.
     ///
     /// # Errors
-    /// The answer where that can't be.
+    /// Returns the error response to send to the client.
     pub(super) async fn begin_upload(
         &self,
         name: &str,
@@ -32,7 +32,7 @@ impl Registry {
         {
             return Ok(created(name, &digest));
         }
-        // What is not there is uploaded.
+        // Without a successful mount, fall back to a normal upload.
         let whole = route::parameter(query, "digest").map(|_| digest(query)).transpose()?;
         let id = self.uploads.begin(name, &self.content)?;
         match whole {
@@ -52,10 +52,10 @@ impl Registry {
         self.repository(name).link(Kind::Blobs, digest).map(|()| true)
     }
 
-    /// `PATCH`, `PUT`, `GET` and `DELETE` of an upload.
+    /// Handles `PATCH`, `PUT`, `GET` and `DELETE` requests for an upload session.
     ///
     /// # Errors
-    /// The answer where that can't be.
+    /// Returns the error response to send to the client.
     pub(super) async fn upload(
         &self,
         method: &Method,
@@ -72,7 +72,7 @@ impl Registry {
         }
     }
 
-    /// `PUT`: the rest, and what all of it must be.
+    /// Receives the final chunk, verifies the blob against `expected`, and links it into the repository.
     async fn finish_upload(
         &self,
         (name, id): (&str, &str),
@@ -91,12 +91,12 @@ impl Registry {
     }
 }
 
-/// The repository from which a blob is to be taken over.
+/// Returns the source repository of a cross-repository mount, from the `from` query parameter.
 pub fn source(query: Option<&str>) -> Option<String> {
     route::parameter(query, "from").map(|from| from.replace("%2F", "/"))
 }
 
-/// What could not be done for a reason of this machine's, which is in its log.
+/// Logs a server-side error and returns a response that does not reveal the details.
 pub fn failed(error: &crate::Error) -> Answer {
     tracing::error!(%error, "a request failed");
     if error.is_full() {

@@ -1,4 +1,4 @@
-//! Who may use a registry: a file of htpasswd, whose passwords are hashed with bcrypt.
+//! Registry users, loaded from an htpasswd file with bcrypt password hashes.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -14,21 +14,22 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::registry::serve::answer::{self, Answer, with};
 
-/// The largest file of users.
+/// Maximum size of the htpasswd file, in bytes.
 const FILE_MAX: u64 = 1 << 20;
-/// How many passwords are hashed at once, each of which takes a while by design.
+/// Maximum number of passwords that are hashed concurrently. bcrypt is slow by design.
 pub const CONCURRENT_HASHES: usize = 2;
-/// How many credentials are remembered as right, and how many as wrong.
+/// Maximum number of cached credentials. The limit applies separately to valid and invalid ones.
 const KNOWN_MAX: usize = 4096;
 
-/// Users and what their passwords hash to.
+/// The registry's users and their password hashes.
 pub struct Users {
     hashes: Arc<BTreeMap<String, String>>,
     turns: Arc<Semaphore>,
     known: Mutex<Verdicts>,
 }
 
-/// Digests of credentials that were checked. Wrong ones are kept apart so that they cannot displace right ones.
+/// Digests of credentials that were already checked. Invalid ones are cached separately so that they cannot evict valid
+/// ones.
 #[derive(Default)]
 struct Verdicts {
     right: HashSet<Digest>,
@@ -36,10 +37,11 @@ struct Verdicts {
 }
 
 impl Users {
-    /// Reads a file of `USER:HASH` lines.
+    /// Reads an htpasswd file of `USER:HASH` lines.
     ///
     /// # Errors
-    /// [`Error::Io`], [`Error::InvalidDocument`] for a line that is none, or a hash that is not bcrypt's.
+    /// Returns [`Error::Io`] if the file cannot be read, or [`Error::InvalidDocument`] for a malformed line or a hash
+    /// that is not bcrypt.
     pub fn read(path: &Path) -> Result<Users> {
         let what = path.display().to_string();
         let failed = |error| Error::io("read", &what, error);
@@ -67,23 +69,23 @@ impl Users {
         Ok(Users { hashes: Arc::new(hashes), turns, known: Mutex::default() })
     }
 
-    /// The user whose name and password these are; the error is the answer to anybody else.
+    /// Checks the request's basic authentication credentials and returns the user name.
     ///
     /// # Errors
-    /// 401, with what is asked for.
+    /// Returns a 401 response with a `Basic` challenge if the credentials are missing or wrong.
     pub async fn admit(&self, headers: &HeaderMap) -> std::result::Result<String, Answer> {
         let Some((user, password)) = credentials(headers) else { return Err(refused()) };
         let digest = digest(&user, &password);
         if let Some(is_right) = self.verdict(&digest) {
             return if is_right { Ok(user) } else { Err(refused()) };
         }
-        // It is never closed.
+        // The semaphore is never closed.
         let turn = self.turns.clone().acquire_owned().await;
         let (hashes, name) = (Arc::clone(&self.hashes), user.clone());
         let verified = tokio::task::spawn_blocking(move || {
             // Hashing continues if the client hangs up, so the permit must stay with the thread.
             let _turn = turn;
-            // An unknown name takes as long as a known one.
+            // Hash the password for an unknown user too, so that timing does not reveal which users exist.
             let (hash, is_known) = match hashes.get(&name) {
                 Some(hash) => (hash, true),
                 None => (hashes.values().next()?, false),
@@ -124,7 +126,7 @@ fn refused() -> Answer {
     with(answer, header::WWW_AUTHENTICATE, "Basic realm=\"orca registry\", charset=\"UTF-8\"")
 }
 
-/// Name and password of `Authorization: Basic`.
+/// Parses the user name and password from an `Authorization: Basic` header.
 fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, value) = value.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! Grants, revokes and uses up approvals.
+//! Grants, revokes and consumes import approvals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Uses up the approval, and returns the node that imported the same content before.
+    /// Consumes the approval. Returns the node that previously imported the same content, if any.
     pub(super) fn use_import_approval(&mut self, id: String, node: NodeId) -> Result<Option<NodeId>, Refusal> {
         let approval = self.state.import_approvals.get(&id).filter(|approval| approval.is_usable(self.now));
         let Some(&approval) = approval else { return Err(Refusal::ImportNotApproved { id }) };
@@ -45,9 +45,9 @@ impl Draft<'_> {
         Ok(approval.imported_by)
     }
 
-    /// Removes what `earlier` imported if that node never connected: its join was interrupted after the import, and
-    /// the same machine is now joining as a new node. Objects that other services have begun to use stay, and make
-    /// the new import fail.
+    /// Removes the objects imported by `earlier` if that node never connected. Its join was interrupted after the
+    /// import, and the same machine is now joining as a new node. Objects that other services have started to use are
+    /// kept, which makes the new import fail.
     pub(super) fn undo_interrupted_import(&mut self, earlier: NodeId, projects: &Projects) {
         if self.state.nodes.get(&earlier).is_some_and(model::Node::has_connected) {
             return;
@@ -70,7 +70,7 @@ impl Draft<'_> {
             networks.chain(secrets).chain(configs).collect::<Vec<_>>()
         };
         let used: BTreeSet<(&str, String)> = self.state.declared().flat_map(names).collect();
-        // Each of these is put back by the import, which reports the change.
+        // The import adds each of these objects again and emits the event for it.
         for network in projects.networks.iter().filter(|it| !used.contains(&("network", it.spec.name.clone()))) {
             if self.state.networks.get(&network.id).is_some_and(|known| known.spec == network.spec) {
                 self.state.drop_network(network.id);

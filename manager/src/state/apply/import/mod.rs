@@ -1,7 +1,7 @@
 //! Imports a joining node's projects (ADR 46).
 //!
-//! An import needs a manager's approval of its exact content, and passes the checks of a deploy. Objects keep their
-//! ids so that containers keep running. Everything imported must be new to the cluster, may refer only to other
+//! An import needs a manager's approval of its exact content, and must pass the same checks as a deploy. Objects keep
+//! their IDs so that containers keep running. Everything imported must be new to the cluster, may refer only to other
 //! imported objects, and is pinned to the joining node.
 
 mod approvals;
@@ -26,7 +26,7 @@ fn invalid<T>(kind: &'static str, name: &str, reason: impl Into<String>) -> Resu
     Err(Refusal::Invalid { kind, name: name.to_owned(), reason: reason.into() })
 }
 
-/// Refuses counters that are large enough to overflow when managers increment them.
+/// Rejects counters that are large enough to overflow when managers increment them.
 fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<(), Refusal> {
     match counters.iter().find(|counter| **counter > u64::from(u32::MAX)) {
         None => Ok(()),
@@ -59,8 +59,8 @@ impl Draft<'_> {
         self.import_tasks(node, projects, &renumbered)
     }
 
-    /// Requires that every imported stack is new, and that no object claims a stack that is not imported. Such an
-    /// object would be adopted by the stack's first deploy, which then updates the object's users.
+    /// Checks that every imported stack is new, and that no object claims a stack that is not imported. Such an object
+    /// would be adopted by that stack's first deploy, which would then update the object's users.
     fn check_imported_stacks(&self, projects: &Projects) -> Result<(), Refusal> {
         let stacks = projects.stacks();
         for stack in &stacks {
@@ -88,7 +88,7 @@ impl Draft<'_> {
     }
 
     fn import_contents(&mut self, projects: &Projects) -> Result<(), Refusal> {
-        // Superseded versions go first, so that any holder of their name belongs to the cluster.
+        // Import superseded versions first, so that any object that already has their name must belong to the cluster.
         for superseded in [true, false] {
             for secret in projects.secrets.iter().filter(|secret| secret.superseded == superseded) {
                 let name = &secret.spec.name;
@@ -110,7 +110,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Keeps the creation time that the node reports, unless it is in the future or before 1970.
+    /// Builds the metadata for an imported object. The reported creation time is kept, but clamped to between 1970 and
+    /// now.
     fn imported_meta(&self, meta: Meta) -> Meta {
         Meta { created_at: self.imported_time(meta.created_at), ..self.born() }
     }

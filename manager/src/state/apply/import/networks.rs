@@ -13,7 +13,7 @@ use crate::state::apply::{Draft, Refusal};
 const POOL_PREFIX_MIN: u8 = 16;
 
 impl Draft<'_> {
-    /// Imports a network, and returns whether it lost its automatically allocated subnets to a conflict.
+    /// Imports a network. Returns whether its automatically allocated subnets were dropped because of a conflict.
     pub(super) fn import_network(&mut self, node: NodeId, network: &Network) -> Result<bool, Refusal> {
         let spec = &network.spec;
         self.check_imported_network(spec)?;
@@ -36,7 +36,7 @@ impl Draft<'_> {
             leases: Default::default(),
             claims: Vec::new(),
         };
-        // The leases are recorded under the id that the node had before it joined.
+        // The address blocks are recorded under the ID that the node had before it joined.
         let blocks: Vec<IpSubnet> = network.leases.values().flatten().copied().collect();
         if !renumbered && !blocks.is_empty() {
             self.check_blocks(&own, node, &blocks)?;
@@ -46,7 +46,7 @@ impl Draft<'_> {
         Ok(renumbered)
     }
 
-    /// Applies the checks of a deploy, and refuses what would affect other nodes more than an approval can show.
+    /// Runs the checks of a deploy, and rejects settings whose effect on other nodes is not evident from an approval.
     pub(super) fn check_imported_network(&self, spec: &NetworkSpec) -> Result<(), Refusal> {
         check_network_spec(spec)?;
         let refuse = |reason: String| invalid("network", &spec.name, reason);
@@ -76,7 +76,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Refuses subnets that overlap other networks, or what nodes need to reach.
+    /// Rejects subnets that overlap other networks or addresses that nodes need to reach.
     fn check_free(&self, spec: &NetworkSpec) -> Result<(), Refusal> {
         self.check_subnets(&spec.name, &spec.subnets)?;
         // A macvlan or ipvlan network is part of its parent's subnet, and no node routes it.

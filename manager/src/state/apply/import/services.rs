@@ -113,7 +113,8 @@ impl Draft<'_> {
         check_replicas(spec)?;
         check_counters("service", &name, &[spec.force_update])?;
         spec.placement.node = Some(node);
-        // A name that resolves to nothing is refused too: it would mean the cluster's object once someone creates it.
+        // Also reject a name that resolves to nothing: it would refer to the cluster's object as soon as one is created
+        // with that name.
         let foreign = |kind: &str, object: &str| {
             invalid("service", &name, format!("it uses {kind} {object:?}, which is not part of the import"))
         };

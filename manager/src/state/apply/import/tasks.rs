@@ -1,4 +1,4 @@
-//! Imports tasks. The approval does not cover them, so what a task runs is derived from its approved service.
+//! Imports tasks. The approval does not cover them, so each task's spec is derived from its approved service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,9 +10,9 @@ use super::{check_counters, invalid, taken};
 use crate::state::apply::tasks::check_desired;
 use crate::state::apply::{Draft, Refusal};
 
-/// Maximum characters of a status message or user name.
+/// Maximum number of characters in a status message or user name.
 const TEXT_MAX: usize = 1024;
-/// Maximum network attachments of a container.
+/// Maximum number of network attachments per container.
 const ATTACHMENTS_MAX: usize = 64;
 
 /// Truncates free text from the node, and replaces control characters.
@@ -39,7 +39,7 @@ fn has_own_name(spec: &ServiceSpec, task: &Task) -> bool {
 }
 
 impl Draft<'_> {
-    /// Imports the tasks that can continue. The orchestrator replaces the others.
+    /// Imports the tasks that can keep running. The orchestrator replaces the others.
     pub(super) fn import_tasks(
         &mut self,
         node: NodeId,
@@ -58,7 +58,7 @@ impl Draft<'_> {
             }
             let Some(service) = self.state.services.get(&task.service) else { continue };
             let Some(spec) = spec_of(service, task).filter(|spec| has_own_name(spec, task)) else { continue };
-            // Ended tasks stay even if their network was renumbered, so that a job does not run twice.
+            // Keep terminated tasks even if their network was renumbered, so that a job does not run twice.
             let is_moved = spec.network.attachments().iter().any(|on| renumbered.contains(on.network.as_str()));
             if is_moved && !task.status.state.is_terminal() {
                 continue;
@@ -93,11 +93,11 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Bounds a status, and removes addresses that belong to networks that were not imported.
+    /// Limits the size of a status, and removes addresses on networks that were not imported.
     fn imported_status(&self, status: &TaskStatus, imported: &BTreeSet<NetworkId>) -> TaskStatus {
         let (message, error) = (bounded(&status.message), status.error.as_deref().map(bounded));
         let mut status = TaskStatus { message, error, at: self.imported_time(status.at), ..status.clone() };
-        // Managers need higher revisions to orphan the task.
+        // Leave room for the higher revision that managers need to orphan the task.
         status.revision = status.revision.min(u64::MAX / 2);
         let Some(container) = &mut status.container else { return status };
         container.attachments.truncate(ATTACHMENTS_MAX);

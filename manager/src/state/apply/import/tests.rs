@@ -1,4 +1,4 @@
-//! Imports through `apply`: each attack has a manager's approval, so that it reaches the validation.
+//! Tests of imports through `apply`. Each attack is approved by a manager first, so that it reaches validation.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ fn of_stack(name: &str, key: &str) -> ServiceSpec {
     ServiceSpec { name: format!("{name}-{key}"), stack, network: Default::default(), ..service(key) }
 }
 
-/// A cluster with a service, a secret and a network that the joining node must not reach.
+/// Returns a cluster with a service, a secret and a network that the joining node must not be able to access.
 fn with_bank() -> World {
     let mut world = World::joined();
     let mut vault = of_stack("bank", "vault");
@@ -139,7 +139,7 @@ fn an_interrupted_join_can_be_repeated_as_a_new_node() {
     request(&mut world, 10, &projects).unwrap();
     connect(&mut world, 10);
     assert_eq!((world.task("web").id, world.task("web").node), (projects.tasks[0].id, Some(node(10))));
-    // Nothing is taken from a node that has connected.
+    // Objects are never taken away from a node that has connected.
     world.admit(11, JOINER);
     approve(&mut world, &projects);
     assert_eq!(request(&mut world, 11, &projects), Err(Refusal::Exists { kind: "project", name: STACK.into() }));
@@ -257,7 +257,7 @@ fn an_approved_import_is_validated_like_a_deploy() {
         spec.options.insert("parent".into(), "eth0.50".into());
     });
 
-    // Objects of the cluster, and names that it may use later.
+    // References to the cluster's objects, and to names that it may use later.
     let (gold, bank) = (world.state.secret_named("gold").unwrap(), world.state.network_named("bank_default").unwrap());
     let vault = world.state.service_of_stack("bank", "vault").unwrap();
     for (name, id) in [("gold", None), ("gold", Some(gold.id)), ("lead", Some(gold.id)), ("future", None)] {

@@ -1,4 +1,4 @@
-//! Addresses that nodes claim for standalone containers.
+//! Tests of static IP reservations for standalone containers.
 
 use std::net::IpAddr;
 
@@ -10,14 +10,14 @@ use crate::assignment::{Audience, assignments};
 use crate::state::{Command, Refusal};
 use crate::world::{World, description, node, on, service, stack};
 
-/// Three nodes with a network of which they have no parts yet.
+/// Returns a three-node cluster with a network whose address blocks are not allocated yet.
 fn unsettled(subnet: &str) -> World {
     let mut world = cluster_of(3);
     create(&mut world, shared("front", &[subnet])).unwrap();
     world
 }
 
-/// They have the parts from 64, 72 and 80 on.
+/// Returns a three-node cluster whose address blocks start at .64, .72 and .80.
 fn cluster() -> World {
     let mut world = unsettled("10.7.0.0/24");
     world.converge();
@@ -41,14 +41,14 @@ fn claim_of(world: &World, who: u128) -> Option<AddressClaim> {
     front(world).claims.iter().find(|claim| claim.node == node(who)).cloned()
 }
 
-/// A node asks, and says itself that it may.
+/// Has a node claim an address, falsely reporting the claim as granted. Returns the resulting verdict.
 fn ask(world: &mut World, who: u128, address: IpAddr, ticket: u64) -> Option<ClaimVerdict> {
     let claim = AddressClaim::new(front(world).id, address, node(who), "db".into(), ticket);
     say(world, who, vec![AddressClaim { verdict: Granted, ..claim }]);
     claim_of(world, who).map(|claim| claim.verdict)
 }
 
-/// Whether the third node leads an address by itself to the first.
+/// Returns whether node 3 has a host route for `address` to node 1.
 fn is_routed(world: &World, address: IpAddr) -> bool {
     let told = assignments(&world.state, node(3));
     told.networks[&front(world).id].foreign[&node(1)].contains(&IpSubnet::new(address, 32).unwrap())
@@ -114,7 +114,7 @@ fn services_and_containers_keep_off_each_others_addresses() {
 
 #[test]
 fn no_node_gets_a_claimed_address_for_its_gateway() {
-    // Three parts, from 8, 16 and 24 on.
+    // The subnet has three blocks, starting at .8, .16 and .24.
     let mut world = unsettled("10.7.0.0/27");
     assert_eq!([(1, 8), (2, 17)].map(|(who, last)| ask(&mut world, who, at(last), 1)), [Some(Granted), Some(Granted)]);
     world.converge();

@@ -1,4 +1,4 @@
-//! Names, ports, subnets and addresses that cannot be had, each refused by name.
+//! Tests that invalid or conflicting names, ports, subnets and addresses are rejected with specific errors.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ fn refusal(world: &mut World, stack: Stack) -> String {
     world.up(stack).unwrap_err().to_string()
 }
 
-/// A stack of another name with one service.
+/// Returns a second stack, `blog`, with one service.
 fn blog(change: impl FnOnce(&mut ServiceSpec)) -> Stack {
     let mut spec = service("web");
     spec.name = "blog-web".into();

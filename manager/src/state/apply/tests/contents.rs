@@ -1,4 +1,4 @@
-//! Secrets and configs: versions by content, and who may remove them.
+//! Tests of secret and config versioning and removal.
 
 use model::{ConfigSpec, SecretData, SecretSpec, ServiceSpec, Stack};
 
@@ -33,7 +33,7 @@ fn another_content_is_another_object_and_the_way_back_has_the_one_before() {
     world.take([Command::RollbackService { service: web.id, failed: None, seen: web.meta.version }]);
     world.finish();
     assert_eq!(held(&world, "web"), b"one");
-    // The name means the newer one; what is declared next has that.
+    // The name still refers to the newer version, so the next deployment uses it.
     world.up(app("two")).unwrap();
     world.finish();
     assert_eq!(held(&world, "web"), b"two");
@@ -110,14 +110,14 @@ fn a_secret_is_given_once_and_goes_when_no_service_has_it() {
     world.finish();
     assert_eq!(withdraw(&mut world, "key").unwrap_err(), "secret 'key' is in use by the following service: shop-web");
 
-    // Docker's way to rotate: another one in its place, then the first is removed.
+    // Rotate as in Docker: switch to a new secret, then remove the old one.
     create_secret(&mut world, "key2", b"two").unwrap();
     world.up(with("key2")).unwrap();
     world.finish();
     withdraw(&mut world, "key").unwrap();
     assert!(world.state.secret_named("key").is_none());
     create_secret(&mut world, "key", b"three").unwrap();
-    // What it has been is there for the way back only, and that is not what has its name now.
+    // A rollback uses the removed secret, not the new secret with the same name.
     let web = world.service("web").clone();
     world.take([Command::RollbackService { service: web.id, failed: None, seen: web.meta.version }]);
     world.finish();

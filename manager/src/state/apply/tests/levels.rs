@@ -1,4 +1,4 @@
-//! While managers of the release before are there, all come to the same state.
+//! Tests that all managers reach the same state while some still run the previous release.
 
 use model::UpdateState;
 

@@ -1,4 +1,4 @@
-//! What each command does, and what it refuses.
+//! Tests of what each command changes and what it rejects.
 
 mod addresses;
 mod claims;

@@ -1,11 +1,11 @@
-//! Networks that are of no stack.
+//! Tests of networks that belong to no stack.
 
 use model::{Attached, ClusterIdentity, NetworkId, NetworkMode, NetworkSpec, SecretData, ServiceSpec, Stack};
 
 use crate::state::{Command, Refusal};
 use crate::world::{NET, STACK, World, description, network, node, on, rolling, service, stack};
 
-/// Of two nodes, open to others.
+/// Returns a swarm of two nodes.
 fn cluster() -> World {
     cluster_of(2)
 }
@@ -38,7 +38,7 @@ fn a_cluster_has_networks_of_no_stack_and_a_lone_node_has_none() {
     let front = create(&mut world, shared("front", &["10.7.0.0/24"])).unwrap();
     let back = create(&mut world, shared("back", &[])).unwrap();
     world.converge();
-    // Nothing uses them, and they stay; standalone containers of every node may join.
+    // Unused networks are kept, and standalone containers on every node may join them.
     assert_eq!(world.state.networks[&front].leases.len(), 2);
     assert_eq!(world.state.networks[&back].subnets.len(), 1);
     for name in ["front", "bridge", "host", "none", "default"] {
@@ -62,7 +62,7 @@ fn it_stays_with_all_that_is_on_it() {
     let front = create(&mut world, shared("front", &[])).unwrap();
     let withdraw = |world: &mut World, network| world.entry([Command::WithdrawNetwork { network }]).map(drop);
     let in_use = |by: &str| Err(Refusal::NetworkInUse { network: "front".into(), users: by.into() });
-    // Of a stack, and of none.
+    // One service in a stack and one standalone service.
     let web = ServiceSpec { network: NetworkMode::Networks(vec![on(NET), on("front")]), ..rolling("web", |_| ()) };
     world.up(Stack { external_networks: vec!["front".into()], ..stack([web]) }).unwrap();
     let alone = ServiceSpec {
@@ -81,7 +81,7 @@ fn it_stays_with_all_that_is_on_it() {
     let service = world.state.service_named("alone").unwrap();
     let (service, seen) = (service.id, service.meta.version);
     world.take([Command::WithdrawService { service, seen }]);
-    // What a service can be again by itself needs it, too.
+    // A service's rollback target also keeps the network in use.
     world.update("web", |spec| spec.network = NetworkMode::Networks(vec![on(NET)]));
     world.finish();
     let refused = withdraw(&mut world, front).unwrap_err().to_string();

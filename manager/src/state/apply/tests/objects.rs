@@ -1,4 +1,4 @@
-//! The cluster, nodes, and the removal of objects.
+//! Tests of cluster bootstrap, node state changes and object removal.
 
 use model::{ClusterId, MeshEnd, MeshKey, NetworkId, NodeDescription, NodeState};
 

@@ -1,6 +1,6 @@
-//! Random walks through a small world: users, agents and leaders with old news. Whatever is taken or refused, the invariants hold
-//! (`World::entry` checks them), nothing panics, and once the walk is over everything comes to rest. Nodes that are told what concerns
-//! them know at every step what they have to.
+//! Property test with random actions by users, agents, and leaders that plan from stale state. Whether commands are
+//! applied or rejected, the invariants hold (`World::entry` checks them), nothing panics, and the cluster converges at
+//! the end. After every step, each node's incremental assignments match its full assignments.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::world::{
     NET, STACK, World, description, network, node, on, port, replicas, secret, secret_file, service, stack,
 };
 
-/// One step of a walk. Numbers choose among what there is.
+/// One step of a random walk. Numbers are indexes into the available choices.
 #[derive(Debug, Clone)]
 enum Step {
     Up {
@@ -36,7 +36,7 @@ enum Step {
     },
     Agents,
     Plan,
-    /// A plan for a state that was so before the last steps.
+    /// Applies a plan that was computed from an earlier state.
     OldPlan,
     Orphan(usize),
     Node {
@@ -45,7 +45,7 @@ enum Step {
     },
 }
 
-/// One service of a stack.
+/// The randomized parameters of one service in a stack.
 #[derive(Debug, Clone)]
 struct Shape {
     key: usize,

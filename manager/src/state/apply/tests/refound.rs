@@ -1,4 +1,4 @@
-//! Going on without the other managers.
+//! Tests of forcing a new cluster without the other managers.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn state() -> State {
         let id = NodeId::from_random(number);
         let mut node = Node::new(id, Meta::default(), NodeDescription::default(), NodeState::Ready);
         (node.key, node.spec.role) = (vec![number as u8], role);
-        // The third was demoted, and the others do not do without it yet.
+        // Node 3 was demoted but is still a Raft member.
         node.manager = (number < 4).then(|| member(number as u64));
         state.nodes.insert(id, node);
     }
@@ -58,11 +58,12 @@ fn the_other_managers_are_gone_and_shut_out_and_workers_stay() {
     let removed: Vec<NodeId> = state.cluster.as_ref().unwrap().removed.keys().copied().collect();
     assert_eq!(removed, [NodeId::from_random(2), NodeId::from_random(3)]);
     invariants::check(&state).unwrap();
-    // Managers issue their own certificates: together these would be the cluster of before, and take the log back.
+    // The block never expires. Managers issue their own certificates, so the removed ones could re-form the old cluster
+    // and revert the log.
     let (mut later, remove) = (state.clone(), Command::RemoveNode { node: NodeId::from_random(4), force: true });
     apply(&mut later, &Entry::new(Timestamp(i64::MAX - 1), vec![remove])).unwrap();
     assert_eq!(later.cluster.unwrap().removed.len(), 3);
-    // Again, at another place: nothing more is lost. A removed one may be whom it goes on with later.
+    // Forcing a new cluster again loses nothing more. A removed manager can later become the seed manager.
     refound(&mut state, OWN).unwrap();
     refound(&mut state, NodeId::from_random(2)).unwrap();
     let cluster = state.cluster.as_ref().unwrap();
@@ -70,7 +71,7 @@ fn the_other_managers_are_gone_and_shut_out_and_workers_stay() {
     assert_eq!(state.nodes[&NodeId::from_random(2)].spec.role, NodeRole::Manager);
 }
 
-/// Others that do not know it would let it come back as a manager.
+/// Otherwise, nodes that do not know about the removal would accept it as a manager again.
 #[test]
 fn a_removed_node_is_shut_out_as_long_as_any_certificate_of_its_may_be_valid() {
     let (mut state, hour, day) = (state(), Duration::from_secs(3600), Duration::from_secs(86_400));
@@ -88,7 +89,7 @@ fn a_removed_node_is_shut_out_as_long_as_any_certificate_of_its_may_be_valid() {
     };
     at(hour, Command::UpdateCluster { spec: spec(hour) });
     at(2 * hour, remove(3));
-    // By a clock that is a day ahead.
+    // Allow for a clock that is one day ahead.
     assert!(at(91 * day, remove(4)), "forgotten while its certificate is valid");
     assert!(!at(93 * day, remove(2)), "remembered for ever");
 }

@@ -1,4 +1,4 @@
-//! Releases of stacks: kept, and gone back to.
+//! Tests of stack releases and rollbacks.
 
 use model::{DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, Stack, TaskState, UpdateState};
 
@@ -7,7 +7,7 @@ use crate::world::{
     NET, STACK, World, config, config_file, dependency, replicas, rolling, secret, secret_file, service, stack,
 };
 
-/// A release of its own: an image, a config and a secret of this word.
+/// Returns a stack whose image, config and secret all have the value `version`.
 fn app(word: &str) -> Stack {
     let mut web = ServiceSpec { mode: replicas(2), ..rolling("web", |_| ()) };
     web.container.image = word.into();
@@ -24,7 +24,7 @@ fn back(world: &mut World, release: u64) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Image, config and secret of what runs.
+/// Returns the image, config data and secret data of the running `web` task.
 fn runs(world: &World) -> (String, String, String) {
     let task = world.live("web").remove(0);
     let spec = &task.spec.container;
@@ -50,7 +50,7 @@ fn a_stack_is_again_what_it_was() {
     let now = |image: &str, config: &str| (image.to_owned(), config.to_owned(), "three".to_owned());
     assert_eq!(runs(&world), now("one", "one"), "a secret that was rotated stays so");
     assert_eq!(numbers(&world).last(), Some(&(4, 1)));
-    // Without a number it is the one before, back and forth.
+    // Release 0 means the previous release, so repeating it toggles between two.
     back(&mut world, 0).unwrap();
     assert_eq!(runs(&world), now("three", "three"));
     back(&mut world, 0).unwrap();
@@ -153,7 +153,7 @@ fn they_are_bounded_and_go_with_the_stack() {
     world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.finish();
     assert!(world.state.releases.is_empty() && world.state.configs.is_empty() && world.state.secrets.is_empty());
-    // What `up` makes is what its files are.
+    // Projects created by `orca up` have no releases.
     world.up(stack([service("web")])).unwrap();
     assert!(world.state.releases.is_empty());
 }

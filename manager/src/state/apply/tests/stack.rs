@@ -1,4 +1,4 @@
-//! Stacks: which change makes containers anew, and which does not.
+//! Tests of which stack changes recreate containers and which do not.
 
 use model::{DependencyCondition, ServiceSpec, Stack, TaskState};
 
@@ -12,7 +12,7 @@ fn version(world: &World, key: &str) -> u64 {
     world.service(key).spec_version
 }
 
-/// Applies `before`, then `after`; the `spec_version` of `web` then.
+/// Deploys `before` and then `after`. Returns the resulting `spec_version` of `web`.
 fn version_after(before: Stack, after: Stack, change: impl FnOnce(&mut ApplyStack)) -> u64 {
     let mut world = World::new(1);
     world.up(before).unwrap();
@@ -201,7 +201,8 @@ fn dependents_restart_with_what_is_made_anew_when_they_ask_for_it() {
     world.up(app(service, "two")).unwrap();
     assert_eq!((version(&world, "db"), version(&world, "web"), version(&world, "api")), (2, 1, 1));
     assert_eq!((world.task("web").intent.restarts, world.task("api").intent.restarts), (1, 0));
-    // On a cluster they give way one by one, and none before what it depends on is there again; on the way back, too.
+    // With rolling updates, dependents are replaced one at a time and only after their dependency is available. The
+    // same applies to a rollback.
     let several = |key: &str| ServiceSpec { mode: replicas(3), ..rolling(key, |_| ()) };
     let mut world = World::new(1);
     world.up(app(several, "one")).unwrap();
@@ -213,7 +214,7 @@ fn dependents_restart_with_what_is_made_anew_when_they_ask_for_it() {
     roll(&mut world, 3);
 }
 
-/// Has `db` and `web` come to this version, with the eyes on `web`.
+/// Drives `db` and `web` to spec version `next`, checking that `web` stays available and waits for `db`.
 fn roll(world: &mut World, next: u64) {
     assert_eq!((version(world, "db"), version(world, "web"), version(world, "api")), (next, next, 1));
     let serving = |world: &World, key: &str, versions: std::ops::RangeInclusive<u64>| {
@@ -332,7 +333,7 @@ fn what_is_not_to_start_waits_for_its_user() {
     world.converge();
     assert!(!world.service("db").held && !world.task("db").intent.stopped);
     assert_eq!(world.task("web").status.state, TaskState::Running);
-    // What runs goes on, with its ports; what has changed is made anew, and waits.
+    // Running services keep running and keep their ports. Changed services are recreated but not started.
     world.up_with(app("two"), |apply| apply.no_start = true).unwrap();
     world.converge();
     assert!(!world.task("web").intent.stopped && world.task("db").intent.stopped);

@@ -1,4 +1,4 @@
-//! Tasks: intents, reports, and decisions on what has changed meanwhile.
+//! Tests of task start and stop requests, status reports, and stale commands.
 
 use model::{TaskId, TaskState};
 
@@ -122,7 +122,7 @@ fn an_entry_is_applied_as_a_whole_or_not_at_all() {
     let second = Command::DeleteTask { task: TaskId::from_random(9), seen: 1 };
     assert!(world.entry([first.clone(), second]).is_err());
     assert_eq!(world.state, before);
-    // Two commands on one object: what the entry itself has changed is not stale.
+    // Two commands on one object: a change made by the same entry does not make the second command stale.
     world.take([first, Command::DeleteTask { task: task.id, seen: task.meta.version }]);
     assert!(world.tasks("web").is_empty());
 }

@@ -1,6 +1,7 @@
-//! Bytes of format 1, kept as hex text in `tests/golden`, are read back as the same values by every later version.
+//! Golden tests: every later version must decode the format 1 bytes in `tests/golden` (stored as hex) to the same
+//! values.
 //!
-//! A golden file is never changed. What is new in a later version (a command, a field) gets a file of its own beside them.
+//! A golden file is never changed. A new command or field gets a new file.
 
 use std::fmt::Write;
 
@@ -9,7 +10,7 @@ use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state
 use crate::state::{Command, Entry, State, invariants};
 use model::Timestamp;
 
-/// The name of a golden file, and its text.
+/// Expands to the name and contents of a golden file.
 macro_rules! golden {
     ($name:literal) => {
         ($name, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/", $name, "-1.hex")))
@@ -31,7 +32,7 @@ fn to_hex(bytes: &[u8]) -> String {
     text
 }
 
-/// Equal by text, so that a failure prints what to look at.
+/// Compares the encoding with a golden file as hex text, so that a failure prints the new encoding.
 fn hold((name, golden): (&str, &str), now: &[u8]) {
     let now = to_hex(now);
     assert!(golden == now, "{name} is written in other words than tests/golden/{name}-1.hex has; it is now\n{now}");

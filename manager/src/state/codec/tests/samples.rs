@@ -1,5 +1,6 @@
-//! The values behind the golden files of format 1: every command, and a state with one object of each kind. No field of theirs has
-//! its default, so that every field number is held; what specs hold, the golden files of `api` hold.
+//! Sample values for the format 1 golden files: commands, and states with one object of each kind. Fields are given
+//! non-default values so that their field numbers appear in the encoding. The golden files of `api` cover the contents
+//! of specs.
 
 use model::{
     Access, AddressPool, AttachmentSpec, Availability, Clients, Cluster, ClusterId, ClusterIdentity, ClusterSpec,
@@ -168,7 +169,7 @@ fn apply_stack() -> ApplyStack {
     }
 }
 
-/// Every command of the first golden file, in the order of their numbers in the protocol.
+/// Returns the commands of the first golden file, ordered by field number.
 pub fn commands() -> Vec<Command> {
     let seen = 20;
     vec![
@@ -194,7 +195,7 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-/// A state with one object of each kind.
+/// Returns a state with one object of each kind.
 pub fn state() -> State {
     let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
     let mut state =
@@ -250,7 +251,7 @@ fn member() -> ManagerMember {
     ManagerMember { raft: 99, address: "10.0.0.1:2377".into() }
 }
 
-/// The commands that came with clusters of several nodes.
+/// Returns the commands for multi-node clusters.
 pub fn cluster_commands() -> Vec<Command> {
     let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
     let open = OpenCluster {
@@ -277,13 +278,13 @@ pub fn cluster_commands() -> Vec<Command> {
     ]
 }
 
-/// The commands that came with the recovery of lost clusters.
+/// Returns the commands for forcing a new cluster.
 pub fn recovery_commands() -> Vec<Command> {
     let refound = Refound { node: NODE, key: vec![4, 5, 6], manager: member(), address: "10.0.0.1".into() };
     vec![Command::Refound(Box::new(refound))]
 }
 
-/// The commands that came with the rotation of the CA.
+/// Returns the commands for CA rotation.
 pub fn rotation_commands() -> Vec<Command> {
     let (ca_key, signer) = (SecretData::new(b"key".to_vec()), String::new());
     let next = NextAuthority { ca: "ca".into(), ca_key, cross: "crossed".into(), signer };
@@ -291,13 +292,14 @@ pub fn rotation_commands() -> Vec<Command> {
     vec![Command::RotateAuthority(next), Command::RegisterNode { node: NODE, description }, Command::FinishRotation]
 }
 
-/// The commands that came with rebalancing.
+/// Returns the commands for rebalancing.
 pub fn moving_commands() -> Vec<Command> {
     let spec = ClusterSpec { rebalance: true, ..cluster_spec() };
     vec![Command::SetRebalance { service: SERVICE, on: true, seen: 9 }, Command::UpdateCluster { spec }]
 }
 
-/// A state with what came with them and with leases: services that are rebalanced, or must not run twice; a fencing token; volumes of a node.
+/// Returns a state with the rebalancing and lease fields: a rebalancing singleton service, a fencing token and a node's
+/// volumes.
 pub fn moving_state() -> State {
     let mut state = service_state();
     let service = state.services.get(&SERVICE).cloned().unwrap();
@@ -311,7 +313,7 @@ pub fn moving_state() -> State {
     state
 }
 
-/// A state of a cluster whose heartbeat was shortened.
+/// Returns the state of a cluster whose heartbeat period was shortened.
 pub fn held_state() -> State {
     let mut state = cluster_state();
     let held = [(Timestamp(12), std::time::Duration::from_secs(60))].into();
@@ -319,7 +321,8 @@ pub fn held_state() -> State {
     state
 }
 
-/// A state that knows a request that was carried out, and of certificates of before their life was shortened.
+/// Returns a state with an applied request ID and the expiry of certificates issued before their lifetime was
+/// shortened.
 pub fn request_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().certified = Timestamp(13);
@@ -327,7 +330,7 @@ pub fn request_state() -> State {
     state
 }
 
-/// The commands that came with locked managers.
+/// Returns the commands for autolock.
 pub fn lock_commands() -> Vec<Command> {
     vec![
         Command::SetUnlockKey { key: SecretData::new(vec![7; 32]) },
@@ -335,7 +338,7 @@ pub fn lock_commands() -> Vec<Command> {
     ]
 }
 
-/// A state of a cluster of several nodes: what the first golden file lacks.
+/// Returns a multi-node cluster state, with the fields that the first golden file lacks.
 pub fn cluster_state() -> State {
     let mut state = State { version: 22, ..State::default() };
     let cluster = Cluster {
@@ -351,7 +354,7 @@ pub fn cluster_state() -> State {
     state
 }
 
-/// What came with the mesh between nodes: a node's end of it, and a port of the user's choice.
+/// Returns commands with the mesh fields: a node's WireGuard endpoint and a custom data path port.
 pub fn mesh_commands() -> Vec<Command> {
     let end = MeshEnd {
         key: MeshKey::new([9; 32]),
@@ -370,7 +373,7 @@ pub fn mesh_commands() -> Vec<Command> {
     commands
 }
 
-/// A state with both.
+/// Returns a state with a WireGuard endpoint and a custom data path port.
 pub fn mesh_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().data_path_port = 7_000;
@@ -387,7 +390,7 @@ pub fn mesh_state() -> State {
     state
 }
 
-/// A service of which no field that came with services by themselves has its default.
+/// Returns a service spec with non-default values in all fields added for standalone services.
 fn rolling_spec() -> ServiceSpec {
     let nanos = std::time::Duration::from_nanos;
     let update = UpdateConfig {
@@ -423,7 +426,7 @@ fn update_status() -> UpdateStatus {
     }
 }
 
-/// The commands that came with services by themselves.
+/// Returns the commands for standalone services.
 pub fn service_commands() -> Vec<Command> {
     let (spec, seen) = (rolling_spec(), 20);
     let global = ServiceSpec { mode: ServiceMode::Global, ..spec.clone() };
@@ -438,7 +441,7 @@ pub fn service_commands() -> Vec<Command> {
     ]
 }
 
-/// Commands on secrets and configs by themselves.
+/// Returns the commands for standalone secrets and configs.
 pub fn contents_commands() -> Vec<Command> {
     let seen = 27;
     let secret = SecretSpec { stack: None, template: true, ..secret_spec() };
@@ -451,7 +454,7 @@ pub fn contents_commands() -> Vec<Command> {
     ]
 }
 
-/// A state with what came with them: objects whose names others have now, and templates.
+/// Returns a state with superseded and templated secrets and configs.
 pub fn contents_state() -> State {
     let mut state = state();
     let secret = state.secret(SECRET).cloned().unwrap();
@@ -465,7 +468,8 @@ pub fn contents_state() -> State {
     state
 }
 
-/// A state with what came with them: where an update is, the spec before, tasks bound to a node, what a node is said to have.
+/// Returns a state with the service fields: update status, previous spec, a task pinned to a node, and node labels and
+/// generic resources.
 pub fn service_state() -> State {
     let mut state = state();
     let spec = ServiceSpec { mode: ServiceMode::GlobalJob, ..rolling_spec() };
@@ -481,7 +485,7 @@ pub fn service_state() -> State {
     state
 }
 
-/// The commands that came with feature levels.
+/// Returns the commands that were added with feature levels.
 pub fn level_commands() -> Vec<Command> {
     vec![
         Command::SetLevel { level: 1 },
@@ -490,7 +494,7 @@ pub fn level_commands() -> Vec<Command> {
     ]
 }
 
-/// A state with what they set.
+/// Returns a state with a feature level and an agent key.
 pub fn level_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().level = 1;
@@ -500,12 +504,12 @@ pub fn level_state() -> State {
     state
 }
 
-/// The command that came with releases.
+/// Returns the command for stack rollback.
 pub fn release_commands() -> Vec<Command> {
     vec![Command::RollbackStack { stack: "shop".into(), release: 3, ids: IDS }]
 }
 
-/// A state with a journal and a release.
+/// Returns a state with audit log events and a release.
 pub fn journal_state() -> State {
     let mut state = State { version: 30, ..State::default() };
     let attributes = [("image.new".to_owned(), "web:2".to_owned())].into();
@@ -535,7 +539,7 @@ pub fn journal_state() -> State {
     state
 }
 
-/// Rules for published ports.
+/// Returns the commands that set and remove firewall rules for published ports.
 pub fn firewall_commands() -> Vec<Command> {
     let source = "203.0.113.0/24".parse().ok();
     let clients = Clients { source, port: Some((Protocol::Udp, 53)), node: Some(NODE) };
@@ -546,7 +550,7 @@ pub fn firewall_commands() -> Vec<Command> {
     ]
 }
 
-/// A state with some.
+/// Returns a state with firewall rules.
 pub fn firewall_state() -> State {
     let mut state = cluster_state();
     let rules = firewall_commands().into_iter().filter_map(|command| match command {
@@ -557,13 +561,13 @@ pub fn firewall_state() -> State {
     state
 }
 
-/// What a node brings into a cluster beside its services.
+/// Returns an import command with firewall rules and a release.
 pub fn import_commands() -> Vec<Command> {
     let state = State { cluster: firewall_state().cluster, ..journal_state() };
     vec![Command::ImportProjects { node: NODE, projects: Box::new(state.projects()) }]
 }
 
-/// The commands that came with networks by themselves, and what a node says of standalone containers.
+/// Returns the commands for standalone networks, and a node report of standalone containers.
 pub fn network_commands() -> Vec<Command> {
     let spec = NetworkSpec { stack: None, ..network_spec() };
     let addresses = vec!["10.4.0.70".parse().unwrap()];
