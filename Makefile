@@ -36,7 +36,7 @@ test: ## Run every test
 
 vm: ## Run the tests on other kernels alone: User-Mode Linux, and Debian's in virtual machines
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
-	cargo test --locked -q -p orca --test e2e -- unified:: vm:: --nocapture
+	cargo test --locked -q -p orca --test e2e -- cgroup_v2:: vm:: --nocapture
 
 lint: ## Formatting and clippy
 	cargo fmt --all --check
@@ -53,7 +53,7 @@ fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"]
 	@scripts/fuzz $(TARGETS)
 
 mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_ROUNDS=n] [FUZZ_SECONDS=n]
-	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image --lib -- --nocapture robustness::mutated
+	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image --lib -- --nocapture fuzz_tests::mutated
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test interop -- --nocapture
 	FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked -p compose-spec --test properties -- --nocapture mutated
 
@@ -81,7 +81,7 @@ leaks: ## Start and remove 200 containers and count what is left
 
 partition: ## Ping while session keys change, then cut a node off for an hour: make partition [SECONDS=n] [PING_SECONDS=n]
 	ORCA_PING_SECONDS=$(or $(PING_SECONDS),140) cargo test --locked -q -p net --test interop -- --nocapture
-	ORCA_PARTITION_SECONDS=$(or $(SECONDS),3600) cargo test --locked -q -p orca --test e2e -- --nocapture cut_off::a_node_that_boots
+	ORCA_PARTITION_SECONDS=$(or $(SECONDS),3600) cargo test --locked -q -p orca --test e2e -- --nocapture partition::node_restarts_tasks_after_boot
 
 faults: ## Kill daemon, netd and shims before every step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::

@@ -59,14 +59,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.types.v1.SecretSpec",
         "orca.types.v1.AssignmentsDiff",
         "orca.image.v1.Credentials",
-        "orca.types.v1.ClusterIdentity",
-        "orca.types.v1.NextAuthority",
+        "orca.types.v1.RootCa",
+        "orca.types.v1.RootRotation",
         "orca.swarm.v1.JoinRequest",
         "orca.swarm.v1.RestoreHeader",
         "orca.swarm.v1.UnlockRequest",
         "orca.control.v1.BackupRequest",
-        "orca.control.v1.UnlockKeyReply",
-        "orca.swarm.v1.IssueRequest",
+        "orca.control.v1.UnlockKeyResponse",
+        "orca.swarm.v1.IssueNodeCertificateRequest",
         "orca.image.v1.BuildStart",
     ];
     // Use `Bytes` for stream data, so that it is forwarded without copying.

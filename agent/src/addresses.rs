@@ -9,7 +9,9 @@ use model::IpSubnet;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoAddress {
     /// All addresses in the node's address blocks are in use.
-    #[error("all addresses of its blocks are in use; remove containers, or give the network a larger subnet")]
+    #[error(
+        "all addresses in the node's address blocks are in use; remove containers, or give the network a larger subnet"
+    )]
     Exhausted,
     /// The requested static address is already in use.
     #[error("address {0} is in use")]

@@ -42,13 +42,13 @@ impl Carrier {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         while open.try_join_next().is_some() {}
         if open.len() >= MAX {
-            tracing::warn!("{MAX} connections for managers are open: one more is not opened");
+            tracing::warn!("cannot open a reverse tunnel to a manager: the limit of {MAX} is reached");
             return;
         }
         let services = self.services.clone();
         open.spawn(async move {
             if let Err(error) = answer(services, &managers, failures, call.ticket).await {
-                tracing::info!(%error, "a manager called, and could not be answered");
+                tracing::info!(%error, "failed to serve a reverse tunnel for a manager");
             }
         });
     }
@@ -104,10 +104,10 @@ impl Service<Request<Body>> for ForOthers {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
         if !carried::is_answered(path) {
-            let status = Status::permission_denied(format!("this node does not answer {path} for others"));
+            let status = Status::permission_denied(format!("this node does not serve {path} to other nodes"));
             return Box::pin(async move { Ok(status.into_http()) });
         }
-        tracing::debug!(path, "answering for a manager");
+        tracing::debug!(path, "serving a request from a manager");
         let mut services = self.services.clone();
         Box::pin(async move { services.call(request).await })
     }

@@ -24,7 +24,7 @@ pub enum Kind {
 pub enum Error {
     #[error("No such container: {0}")]
     NoSuchContainer(String),
-    #[error("container id prefix {prefix:?} is ambiguous: it fits {count} containers; give more digits")]
+    #[error("container id prefix {prefix:?} is ambiguous: it matches {count} containers; use a longer prefix")]
     AmbiguousContainer { prefix: String, count: usize },
     #[error(
         "conflict: the container name {name:?} is already in use by container {holder}; remove or rename that container to be able to reuse that name"
@@ -38,11 +38,13 @@ pub enum Error {
     AlreadyPaused { name: String },
     #[error("container {name} is not paused")]
     NotPaused { name: String },
-    #[error("renaming a container to the name that it has: {name}")]
+    #[error("cannot rename container {name}: the new name is the same as its current name")]
     SameName { name: String },
-    #[error("container {name} belongs to a service, which names it: rename the service, or set its container_name")]
+    #[error(
+        "cannot rename container {name} because it belongs to a service: rename the service, or set its container_name"
+    )]
     NamedByService { name: String },
-    #[error("there is no event filter {key:?}: use one of {known}")]
+    #[error("unknown event filter {key:?}: expected one of {known}")]
     EventFilter { key: String, known: String },
     #[error("ps {option}: {reason}")]
     PsOption { option: String, reason: &'static str },
@@ -51,12 +53,12 @@ pub enum Error {
     #[error("container {name} is running: stop it before removing it, or force its removal")]
     Running { name: String },
     #[error(
-        "container {id} was sent SIGKILL, but has not ended within {limit:?}: one of its processes may wait for a disk or file server that does not answer"
+        "container {id} was sent SIGKILL but did not exit within {limit:?}: one of its processes may be blocked on an unresponsive disk or file server"
     )]
     Unkillable { id: String, limit: std::time::Duration },
     #[error("container {name} is being removed")]
     BeingRemoved { name: String },
-    #[error("the node is being reset: nothing new is made")]
+    #[error("cannot create containers while the node is being reset")]
     BeingReset,
     #[error("the task of container {name} has ended: start its service or project again instead")]
     TaskEnded { name: String },
@@ -69,19 +71,19 @@ pub enum Error {
     Signal { text: String },
     #[error("capability {name}: {reason}")]
     Capability { name: String, reason: &'static str },
-    #[error("{key} cannot be {value:?}: {reason}")]
+    #[error("invalid {key} {value:?}: {reason}")]
     Spec { key: &'static str, value: String, reason: String },
     #[error(
-        "oom_score_adj {wanted} is lower than this node's own {current}: only a daemon with CAP_SYS_RESOURCE may lower it"
+        "oom_score_adj {wanted} is lower than the daemon's own value {current}: lowering it requires a daemon with CAP_SYS_RESOURCE"
     )]
     OomScore { wanted: i32, current: i32 },
-    #[error("architecture {found} is not one that Orca runs on: x86_64 or aarch64")]
+    #[error("unsupported architecture {found}: expected x86_64 or aarch64")]
     Architecture { found: String },
-    #[error("the built-in seccomp profile cannot be read: {0}")]
+    #[error("cannot parse the built-in seccomp profile: {0}")]
     SeccompProfile(serde_json::Error),
-    #[error("the container whose namespace it shares is not running: start that one first")]
+    #[error("cannot join the namespace of a container that is not running: start that container first")]
     NoPeer,
-    #[error("the runtime configuration cannot be made: {0}")]
+    #[error("cannot build the OCI runtime configuration: {0}")]
     RuntimeSpec(#[from] oci_spec::OciSpecError),
 
     #[error("could not find the file {path} in container {container}")]
@@ -95,23 +97,23 @@ pub enum Error {
     VolumeInUse { name: String, containers: Vec<String> },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
-    #[error("file server {host} of a volume: {reason}")]
+    #[error("cannot resolve the volume's file server {host}: {reason}")]
     FileServer { host: String, reason: String },
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
-    #[error("{kind} {name} is not known on this node: its manager has not sent it")]
+    #[error("{kind} {name} is not available on this node: no manager has sent it")]
     NoContent { kind: &'static str, name: String },
 
-    #[error("{kind} {name} is a template that cannot be filled in: {reason}")]
+    #[error("cannot render the template of {kind} {name}: {reason}")]
     Template { kind: &'static str, name: String, reason: String },
 
     #[error("network {0} not found on this node")]
     NoSuchNetwork(String),
     #[error(
-        "network {0} not found on this node: one of the cluster takes standalone containers if it was made with --attachable"
+        "network {0} not found on this node: standalone containers can join a cluster network only if it was created with --attachable"
     )]
     NotHere(String),
-    #[error("network id prefix {prefix:?} is ambiguous: it fits {count} networks; give more characters")]
+    #[error("network id prefix {prefix:?} is ambiguous: it matches {count} networks; use a longer prefix")]
     AmbiguousNetwork { prefix: String, count: usize },
     #[error("network with name {0} already exists")]
     NetworkExists(String),
@@ -127,7 +129,7 @@ pub enum Error {
     NotConnected { container: String, network: String },
     #[error("network {0} is not attachable: only services may join it; declare it attachable")]
     NotAttachable(String),
-    #[error("network {network} cannot give an address on this node: {reason}")]
+    #[error("cannot allocate an address in network {network} on this node: {reason}")]
     NoAddress { network: String, reason: String },
     #[error("bind for {address}:{port}/{protocol} failed: port is already allocated to {holder}")]
     PortAllocated { address: String, port: u16, protocol: model::Protocol, holder: String },
@@ -135,16 +137,16 @@ pub enum Error {
     NoFreePort { first: u16, last: u16, target: u16, protocol: model::Protocol },
     #[error("{0}")]
     Port(String),
-    #[error("published ports need a network: network mode {0} has none")]
+    #[error("cannot publish ports in network mode {0}: published ports need a network")]
     PortsWithoutNetwork(&'static str),
 
-    #[error("{} is in use by another orca daemon; stop that one, or give this one another --data-dir", path.display())]
+    #[error("{} is in use by another orca daemon; stop that daemon, or use a different --data-dir", path.display())]
     DataDirInUse { path: PathBuf },
-    #[error("{} was written by a version of orca that this one does not know (format {found}, newest known {known})", path.display())]
+    #[error("{} was written by an unsupported version of orca (format {found}, newest supported {known})", path.display())]
     Format { path: PathBuf, found: u32, known: u32 },
     #[error("{} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("the agent's database {}: {reason}", path.display())]
+    #[error("cannot access the agent's database {}: {reason}", path.display())]
     Database { path: PathBuf, reason: String },
 
     #[error("the shim of container {container} {what}")]
@@ -154,10 +156,10 @@ pub enum Error {
     #[error(transparent)]
     ShimClient(#[from] crate::shim_client::ShimClientError),
     #[error(
-        "container {name} keeps no log: its log driver keeps no files on the node; create it with the driver json-file to read its output"
+        "cannot read the logs of container {name}: its log driver stores no files on the node; create it with the driver json-file to read its logs"
     )]
     NoLog { name: String },
-    #[error("the session with the manager broke: {0}")]
+    #[error("the session with the manager failed: {0}")]
     Session(String),
 
     #[error(transparent)]
@@ -172,7 +174,7 @@ pub enum Error {
     Log(#[from] model::LogError),
     #[error("cannot {action} {}: {source}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
-    #[error("a worker thread ended in the middle of {0}")]
+    #[error("a worker thread exited unexpectedly while {0}")]
     Thread(&'static str),
 }
 

@@ -37,7 +37,7 @@ impl Lease {
         match written {
             Ok(()) => drop(self.until.send_replace(until)),
             Err(error) => {
-                tracing::error!(%error, file = %self.file.display(), "the lease of containers that must not run twice cannot be kept");
+                tracing::error!(%error, file = %self.file.display(), "failed to save the lease for singleton containers");
             }
         }
     }

@@ -51,13 +51,13 @@ fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) ->
     let images = containers.images().list().map(|images| images.len());
     let mut metrics = vec![
         Metric::gauge("orca_containers", "Containers by state.").of_each("state", containers_by),
-        Metric::gauge("orca_volumes", "Volumes.").of(containers.volumes().list().len()),
+        Metric::gauge("orca_volumes", "Number of volumes.").of(containers.volumes().list().len()),
     ];
-    metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Images.").of(images)));
+    metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").of(images)));
     metrics.push(containers.networks().repairs().metric());
     if let Some((used, most)) = net::nft::connections() {
-        let limit = "How many it can remember: beyond that new ones are refused.";
-        metrics.push(Metric::gauge("orca_connections", "Connections of the host that its kernel remembers.").of(used));
+        let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
+        metrics.push(Metric::gauge("orca_connections", "Number of entries in the host's conntrack table.").of(used));
         metrics.push(Metric::gauge("orca_connections_limit", limit).of(most));
     }
     if let Ok(disk) = rustix::fs::statvfs(data_dir) {
@@ -66,8 +66,10 @@ fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) ->
             Metric::gauge("orca_data_disk_size_bytes", "Size of the disk that the data directory is on.")
                 .of(bytes(disk.f_blocks)),
         );
-        metrics
-            .push(Metric::gauge("orca_data_disk_free_bytes", "What is free of it to Orca.").of(bytes(disk.f_bavail)));
+        metrics.push(
+            Metric::gauge("orca_data_disk_free_bytes", "Free space available to Orca on the data directory's disk.")
+                .of(bytes(disk.f_bavail)),
+        );
     }
     metrics
 }
@@ -76,8 +78,10 @@ fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) ->
 fn of_mesh(networks: &Networks, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let Some(device) = networks.mesh_device() else { return Vec::new() };
     let (assigned, now) = (networks.assigned(), clock::wall());
-    let mut keys =
-        Metric::gauge("orca_mesh_handshake_time_seconds", "When it and another node last agreed on a key, since 1970.");
+    let mut keys = Metric::gauge(
+        "orca_mesh_handshake_time_seconds",
+        "Unix time of the last WireGuard handshake with another node.",
+    );
     for (node, end) in &assigned.peers {
         let heard = peers.iter().find(|peer| peer.key == end.key).and_then(|peer| peer.heard);
         if let Some(ago) = heard.and_then(|ago| i64::try_from(ago).ok()) {
@@ -87,10 +91,11 @@ fn of_mesh(networks: &Networks, peers: &[PeerState], reader: &mut Reader) -> Vec
     }
     let (received, sent) = reader.device(&device);
     vec![
-        Metric::gauge("orca_mesh_peers", "Other nodes whose containers are reached.").of(assigned.peers.len()),
+        Metric::gauge("orca_mesh_peers", "Number of other nodes in the WireGuard mesh.").of(assigned.peers.len()),
         keys,
-        Metric::counter("orca_mesh_received_bytes_total", "Received from containers of other nodes.").of(received),
-        Metric::counter("orca_mesh_sent_bytes_total", "Sent to containers of other nodes.").of(sent),
+        Metric::counter("orca_mesh_received_bytes_total", "Bytes received from containers on other nodes.")
+            .of(received),
+        Metric::counter("orca_mesh_sent_bytes_total", "Bytes sent to containers on other nodes.").of(sent),
     ]
 }
 
@@ -115,7 +120,8 @@ fn each<V: model::Measure>(
 }
 
 fn of_life(views: &[ContainerView]) -> Vec<Metric> {
-    let mut info = Metric::gauge("orca_container_info", "What a container is of; always 1.");
+    let mut info =
+        Metric::gauge("orca_container_info", "Image, project and service of the container. The value is always 1.");
     for view in views {
         let of = |names: [&str; 2]| names.iter().find_map(|name| view.labels.get(*name)).cloned().unwrap_or_default();
         let mut labels = labels(view);
@@ -125,31 +131,42 @@ fn of_life(views: &[ContainerView]) -> Vec<Metric> {
     let is_up = |view: &ContainerView| matches!(view.status.phase, ContainerPhase::Running | ContainerPhase::Paused);
     vec![
         info,
-        each(Metric::gauge("orca_container_running", "Whether it runs, paused or not."), views, |_, view| {
-            Some(is_up(view))
-        }),
         each(
-            Metric::gauge("orca_container_start_time_seconds", "When it was last started, since 1970."),
+            Metric::gauge("orca_container_running", "Whether the container is running or paused."),
+            views,
+            |_, view| Some(is_up(view)),
+        ),
+        each(
+            Metric::gauge("orca_container_start_time_seconds", "Unix time at which the container was last started."),
             views,
             |_, view| (view.status.started_at != Timestamp::default()).then(|| seconds(view.status.started_at)),
         ),
         each(
-            Metric::counter("orca_container_restarts_total", "How often its restart policy has run it again."),
+            Metric::counter(
+                "orca_container_restarts_total",
+                "Number of times that the restart policy has restarted the container.",
+            ),
             views,
             |_, view| Some(view.status.restart_count),
         ),
         each(
-            Metric::gauge("orca_container_last_exit_code", "Code of its last run, 128+n for a signal."),
+            Metric::gauge(
+                "orca_container_last_exit_code",
+                "Exit code of the container's last run, or 128+n if signal n killed it.",
+            ),
             views,
             |_, view| view.status.exit_code,
         ),
         each(
-            Metric::gauge("orca_container_oom_killed", "Whether its last run ended for want of memory."),
+            Metric::gauge(
+                "orca_container_oom_killed",
+                "Whether the container's last run was killed by the OOM killer.",
+            ),
             views,
             |_, view| Some(view.status.oom_killed),
         ),
         each(
-            Metric::gauge("orca_container_healthy", "Whether its health check passes, where it has one."),
+            Metric::gauge("orca_container_healthy", "Whether the container's health check passes, if it has one."),
             views,
             |_, view| (view.status.health != Health::None).then_some(view.status.health == Health::Healthy),
         ),
@@ -161,7 +178,7 @@ fn seconds(at: Timestamp) -> f64 {
     (at.0 / 1_000_000) as f64 / 1e3
 }
 
-#[allow(clippy::cast_precision_loss, reason = "of a century of CPU time, microseconds are exact")]
+#[allow(clippy::cast_precision_loss, reason = "microseconds are exact for up to a century of CPU time")]
 fn cpu_seconds(nanoseconds: u64) -> f64 {
     (nanoseconds / 1_000) as f64 / 1e6
 }
@@ -170,28 +187,41 @@ fn of_use(views: &[ContainerView], samples: &[Option<Sample>]) -> Vec<Metric> {
     let of = |metric: Metric, number: &dyn Fn(&Sample) -> Option<u64>| {
         each(metric, views, |index, _| samples[index].as_ref().and_then(number))
     };
-    let cpu = Metric::counter("orca_container_cpu_seconds_total", "CPU time that it has used.");
+    let cpu = Metric::counter("orca_container_cpu_seconds_total", "CPU time used by the container.");
     vec![
         each(cpu, views, |index, _| samples[index].as_ref().map(|sample| cpu_seconds(sample.cpu))),
         of(
-            Metric::gauge("orca_container_memory_bytes", "Memory that it uses, without inactive file cache."),
+            Metric::gauge(
+                "orca_container_memory_bytes",
+                "Memory used by the container, excluding inactive file cache.",
+            ),
             &|sample| Some(sample.memory.saturating_sub(sample.inactive_file)),
         ),
         of(
-            Metric::gauge("orca_container_memory_limit_bytes", "Memory that it may use, where there is a limit."),
+            Metric::gauge("orca_container_memory_limit_bytes", "Memory limit of the container, if it has one."),
             &|sample| sample.memory_limit,
         ),
-        of(Metric::gauge("orca_container_pids", "Its processes and threads."), &|sample| Some(sample.pids)),
-        of(Metric::counter("orca_container_network_received_bytes_total", "Received on its interfaces."), &|sample| {
-            Some(sample.received)
+        of(Metric::gauge("orca_container_pids", "Number of processes and threads in the container."), &|sample| {
+            Some(sample.pids)
         }),
-        of(Metric::counter("orca_container_network_sent_bytes_total", "Sent on its interfaces."), &|sample| {
-            Some(sample.sent)
-        }),
-        of(Metric::counter("orca_container_block_read_bytes_total", "Read from block devices."), &|sample| {
+        of(
+            Metric::counter(
+                "orca_container_network_received_bytes_total",
+                "Bytes received on the container's network interfaces.",
+            ),
+            &|sample| Some(sample.received),
+        ),
+        of(
+            Metric::counter(
+                "orca_container_network_sent_bytes_total",
+                "Bytes sent on the container's network interfaces.",
+            ),
+            &|sample| Some(sample.sent),
+        ),
+        of(Metric::counter("orca_container_block_read_bytes_total", "Bytes read from block devices."), &|sample| {
             Some(sample.block_read)
         }),
-        of(Metric::counter("orca_container_block_written_bytes_total", "Written to block devices."), &|sample| {
+        of(Metric::counter("orca_container_block_written_bytes_total", "Bytes written to block devices."), &|sample| {
             Some(sample.block_written)
         }),
     ]

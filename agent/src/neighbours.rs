@@ -53,7 +53,7 @@ impl Neighbours {
         let Managers { identity, addresses, images: own, .. } = self.managers.borrow().clone();
         let Some(identity) = identity else { return Vec::new() };
         let config = identity.client_of_manager();
-        let config = config.inspect_err(|error| tracing::warn!(%error, "cannot ask managers for images"));
+        let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from managers"));
         let Ok(config) = config.map(Arc::new) else { return Vec::new() };
         let peer = |address| Peer { address, config: Arc::clone(&config), is_ahead: false, is_manager: true };
         addresses.into_iter().filter(|address| Some(*address) != own).map(peer).collect()
@@ -69,7 +69,7 @@ impl Neighbours {
         let (own, known) = (self.networks.node(), self.networks.assigned());
         let peer = |(node, end): (&NodeId, &MeshEnd)| {
             let config = identity.client_of(*node);
-            let config = config.inspect_err(|error| tracing::warn!(%error, "other nodes cannot be asked for images"));
+            let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from another node"));
             let (address, config) = (end.images?, Arc::new(config.ok()?));
             Some(Peer { address, config, is_ahead: *node < own, is_manager: self.is_manager_address(address) })
         };
@@ -78,12 +78,12 @@ impl Neighbours {
 
     /// Authorizes a caller and returns its role. The error message is meant for the caller.
     fn admit(&self, caller: &Caller) -> Result<Asker, &'static str> {
-        let certificate = caller.certificate.as_ref().ok_or("this is for nodes of the cluster")?;
-        let peer = api::identity::peer(certificate).ok_or("the certificate names no node of a cluster")?;
+        let certificate = caller.certificate.as_ref().ok_or("a cluster node certificate is required")?;
+        let peer = api::identity::peer(certificate).ok_or("the certificate does not identify a cluster node")?;
         // The certificate was issued by this cluster's CA, but only the managers know whether the node is still a
         // member.
         let end = self.networks.assigned().peers.get(&peer.node).copied();
-        let end = end.ok_or("the managers do not tell of this node")?;
+        let end = end.ok_or("the managers do not list this node as a cluster member")?;
         // A demoted manager's certificate stays valid until it expires, but its address is no longer listed.
         let is_listed = end.images.is_some_and(|address| self.is_manager_address(address));
         Ok(if peer.role == NodeRole::Manager && is_listed { Asker::Manager } else { Asker::Worker })

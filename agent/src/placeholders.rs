@@ -148,9 +148,9 @@ mod tests {
         names.fill(&mut container);
         assert_eq!((container.hostname.as_deref(), container.env["SLOT"].as_str()), (Some("web-2"), "2"));
         assert_eq!(container.mounts[0].target, "/2");
-        let MountSource::Volume { name, spec, .. } = &container.mounts[0].source else { panic!("it is a volume") };
+        let MountSource::Volume { name, spec, .. } = &container.mounts[0].source else { panic!("expected a volume") };
         assert_eq!((name.as_deref(), spec.labels["slot"].as_str()), (Some("data-2"), "2"));
-        assert_eq!(container.image, "{{.Task.Slot}}", "the image has none, as in Docker");
+        assert_eq!(container.image, "{{.Task.Slot}}", "the image is not templated, as in Docker");
     }
 
     proptest! {

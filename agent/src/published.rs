@@ -63,11 +63,11 @@ impl Sources {
         if !self.is_publisher() {
             return Err(refused(
                 &name,
-                "the managers of a cluster have the images of registry.orca: push at one of them",
+                "registry.orca images are stored on the cluster's managers: push from a manager",
             ));
         }
         if name.digest().is_some() {
-            return Err(refused(&name, "cannot push a digest reference: name a tag"));
+            return Err(refused(&name, "cannot push a digest reference: specify a tag"));
         }
         let (own, wanted) = (store.clone(), name.clone());
         let look = move || {
@@ -90,11 +90,15 @@ impl Sources {
             match result {
                 Ok(()) => taken += 1,
                 Err(error) => {
-                    reporter.tell(Event::Message(format!("The manager at {address} has not taken it: {error}"))).await;
+                    reporter
+                        .tell(Event::Message(format!(
+                            "Failed to replicate the image to the manager at {address}: {error}"
+                        )))
+                        .await;
                 }
             }
         }
-        reporter.tell(Event::Message(format!("{taken} of {} managers have it", managers.len() + 1))).await;
+        reporter.tell(Event::Message(format!("{taken} of {} managers have the image", managers.len() + 1))).await;
         reporter.tell(Event::Done(Done { reference: name.to_string(), digest, changed: true, id, size })).await;
         Ok(())
     }
@@ -121,11 +125,11 @@ impl Sources {
         let (own, gone) = (store.clone(), name.clone());
         let noted = blocking("removing an image", move || Ok(own.withdraw(&gone, meaning.since, Users::new)?)).await;
         if let Err(error) = noted {
-            tracing::warn!(%name, %error, "it is not kept that a name was removed");
+            tracing::warn!(%name, %error, "failed to record the removal of a tag");
         }
         for (address, result) in self.registries().hand_over(name, &meaning, &self.neighbours().managers()).await {
             if let Err(error) = result {
-                tracing::info!(%name, %address, %error, "a manager has not removed it yet");
+                tracing::info!(%name, %address, %error, "failed to remove the tag on another manager; it will catch up later");
             }
         }
     }
@@ -146,7 +150,7 @@ impl Sources {
         let (known, named_at) = match name.digest() {
             Some(digest) => (*digest, request.now),
             None => {
-                let message = "no manager knows it".to_owned();
+                let message = "no manager has this image".to_owned();
                 let unknown = || Error::ManifestUnknown { reference: name.familiar(), message };
                 let known = self.published(store, &name).await.ok_or_else(unknown)?;
                 (known.digest, known.named_at)
@@ -199,7 +203,7 @@ async fn follow(containers: &Containers, name: &str, meaning: Meaning) -> crate:
     };
     let peers = containers.sources().neighbours().peers();
     let leases = containers.sources().registries().gather(&store, &name.at_digest(digest), &peers).await?;
-    blocking("naming an image", move || {
+    blocking("tagging an image", move || {
         store.adopt(&name, digest, meaning.since)?;
         drop(leases);
         Ok(())
@@ -225,8 +229,10 @@ async fn caught_up(containers: &Containers) -> bool {
     let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
     for (name, meaning) in missed(&own, heard) {
         match follow(containers, &name, meaning).await {
-            Ok(()) => tracing::info!(name, "this manager has what it had missed"),
-            Err(error) => tracing::info!(name, %error, "this manager cannot have what others have"),
+            Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),
+            Err(error) => {
+                tracing::info!(name, %error, "failed to synchronize a cluster registry tag from another manager")
+            }
         }
     }
     is_complete

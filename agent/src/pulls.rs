@@ -119,11 +119,11 @@ mod tests {
             }
             reporter.tell(layer("a", LayerState::Exists, 0, None)).await;
             reporter.tell(layer("b", LayerState::Downloading, 40, None)).await;
-            see("what is here does not count", ((40, 100), None)).await;
+            see("existing layers do not count", ((40, 100), None)).await;
             reporter.tell(layer("b", LayerState::Retrying, 0, Some("it stalls"))).await;
-            see("what has come stays", ((40, 100), Some("it stalls"))).await;
+            see("a retry keeps the bytes received", ((40, 100), Some("it stalls"))).await;
             reporter.tell(layer("b", LayerState::Downloading, 50, None)).await;
-            see("it goes on", ((50, 100), None)).await;
+            see("progress clears the retry reason", ((50, 100), None)).await;
             drop(reporter);
             7
         };

@@ -7,7 +7,7 @@ use crate::{Error, Result};
 fn fill(bytes: &mut [u8]) -> Result<()> {
     SystemRandom::new()
         .fill(bytes)
-        .map_err(|_| Error::io("read", "/dev/urandom")(std::io::Error::other("the kernel gives no random bytes")))
+        .map_err(|_| Error::io("read", "/dev/urandom")(std::io::Error::other("the kernel returned no random bytes")))
 }
 
 /// Returns 128 random bits for an object ID.

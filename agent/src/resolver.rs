@@ -15,6 +15,6 @@ pub fn address(host: &str) -> Result<IpAddr, String> {
     }
     let runtime = tokio::runtime::Handle::try_current().map_err(|error| error.to_string())?;
     let found = runtime.block_on(image::registry::lookup(host));
-    let found = found.map_err(|error| format!("the name cannot be resolved: {error}"))?;
-    found.into_iter().next().ok_or_else(|| "the name has no address".into())
+    let found = found.map_err(|error| format!("cannot resolve the host name: {error}"))?;
+    found.into_iter().next().ok_or_else(|| "the host name has no address".into())
 }

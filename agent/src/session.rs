@@ -99,7 +99,7 @@ impl Managers {
         let address = self.addresses.get(number - usize::from(self.socket.is_some()));
         match (address, &self.tls) {
             (Some(address), Some(tls)) => Ok(api::remote::connect_manager(*address, tls.clone(), patience).await?),
-            _ => Err(Error::Session("no address of a manager is known".into())),
+            _ => Err(Error::Session("no manager address is known".into())),
         }
     }
 }
@@ -213,7 +213,7 @@ impl Session {
                 Ok(()) => "the manager ended the session".to_owned(),
                 Err(error) => error.to_string(),
             };
-            tracing::debug!(reason, "no session with a manager; trying again");
+            tracing::debug!(reason, "no session with a manager; retrying");
             self.status.send_modify(|status| status.error = Some(reason));
             if self.handed.has_changed().is_err() {
                 return; // The agent has shut down.
@@ -273,7 +273,7 @@ impl Session {
     /// Returns the subnets that the node uses outside swarm networks, or `before` if they cannot be read.
     async fn subnets(&self, before: BTreeMap<IpSubnet, String>) -> BTreeMap<IpSubnet, String> {
         self.networks.surroundings().await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "it cannot be seen which subnets this node has");
+            tracing::warn!(%error, "failed to read this node's subnets");
             before
         })
     }
@@ -341,7 +341,7 @@ impl Session {
                     call(called);
                     continue;
                 }
-                _ => return Err(Error::Session("the manager sent a message that this agent does not know".into())),
+                _ => return Err(Error::Session("the manager sent a message that this agent does not support".into())),
             };
             if let Some(view) = message.cluster.map(view).transpose()? {
                 self.status.send_modify(|status| status.view = Some(view));
@@ -351,7 +351,9 @@ impl Session {
             let mut next = match (message.full, known.take()) {
                 (true, _) => Assignments::default(),
                 (false, Some(known)) => known,
-                (false, None) => return Err(Error::Session("the manager sent a difference before everything".into())),
+                (false, None) => {
+                    return Err(Error::Session("the manager sent an assignments diff before the full set".into()));
+                }
             };
             next.apply(diff);
             known = Some(next.clone());
@@ -425,13 +427,13 @@ async fn other_managers(changes: &mut watch::Receiver<Managers>, before: &Manage
 }
 
 fn view(ClusterView { managers, role, ca, keeps_contents }: ClusterView) -> Result<View> {
-    let role = api::types::NodeRole::try_from(role).map_err(|_| Error::Session(format!("there is no role {role}")))?;
+    let role = api::types::NodeRole::try_from(role).map_err(|_| Error::Session(format!("unknown node role {role}")))?;
     Ok(View { managers, role: role.into(), ca, keeps_contents })
 }
 
 async fn welcome(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Duration> {
     let message = tokio::time::timeout(WELCOME, incoming.message()).await;
-    let message = message.map_err(|_| Error::Session("the manager did not answer within 10 s".into()))?;
+    let message = message.map_err(|_| Error::Session("the manager did not respond within 10 s".into()))?;
     match message.map_err(broken)? {
         Some(ManagerMessage { message: Some(FromManager::Welcome(Welcome { protocol, heartbeat_period, .. })) }) => {
             // Managers of earlier releases report their only version, regardless of what the agent supports.
@@ -439,7 +441,7 @@ async fn welcome(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Dura
             agreed.map_err(Error::Session)?;
             Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))
         }
-        _ => Err(Error::Session("the manager did not begin with a welcome".into())),
+        _ => Err(Error::Session("the manager's first message was not a handshake response".into())),
     }
 }
 
@@ -455,7 +457,7 @@ async fn beat(outgoing: &mpsc::Sender<AgentMessage>, period: Duration) -> Result
 
 async fn send(outgoing: &mpsc::Sender<AgentMessage>, message: ToManager) -> Result<()> {
     let sent = outgoing.send(AgentMessage { message: Some(message) }).await;
-    sent.map_err(|_| Error::Session("the stream has ended".into()))
+    sent.map_err(|_| Error::Session("the stream is closed".into()))
 }
 
 fn broken(status: tonic::Status) -> Error {

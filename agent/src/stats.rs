@@ -262,11 +262,11 @@ mod tests {
         std::fs::write(&path, &large).unwrap();
         assert_eq!(reader.text(&path), large);
         std::fs::write(&path, "3").unwrap();
-        assert_eq!(number(&mut reader), Some(3), "nothing is left of what was longer");
+        assert_eq!(number(&mut reader), Some(3), "no data from the longer content remains");
         reader.finish();
         assert_eq!(reader.open.len(), 1);
         reader.finish();
-        assert_eq!(reader.open.len(), 0, "not read since");
+        assert_eq!(reader.open.len(), 0, "unused files are closed");
         std::fs::remove_file(&path).unwrap();
         assert_eq!(number(&mut reader), None);
     }

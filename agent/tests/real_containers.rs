@@ -43,7 +43,7 @@ fn isolate() {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap();
-    assert!(up.success(), "the loopback device can't be set up");
+    assert!(up.success(), "cannot bring up the loopback interface");
 }
 
 struct Selves {
@@ -229,7 +229,7 @@ fn output(log: &Path) -> String {
 async fn until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !condition() {
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -246,23 +246,23 @@ async fn all() {
         now: 1,
     };
     agent.containers().images().import(std::io::Cursor::new(image()), &options).unwrap();
-    said("a run gives its output and code");
+    said("a container's output and exit code are reported");
     runs_and_exits(&agent).await;
-    said("what cannot start says why");
+    said("start failures report their cause");
     refusals(&agent).await;
-    said("volumes are filled");
+    said("volumes are populated from the image");
     volumes(&agent).await;
-    said("containers meet on the node's network");
+    said("containers reach each other on the default network");
     network(&agent).await;
-    said("restart policy, stop and start run the same container");
+    said("restart policy, stop and start reuse the same container");
     lives(&agent).await;
-    said("a healthy container");
+    said("a passing health check makes a container healthy");
     health(&agent).await;
-    said("the next daemon goes on");
+    said("containers survive a daemon restart");
     let agent = next_daemon(&node, agent).await;
-    said("a dead shim is cleaned up after");
+    said("a container is cleaned up after its shim dies");
     dead_shim(&agent).await;
-    said("a manager that reads nothing is told the newest when it does");
+    said("a slow manager receives the latest task statuses");
     slow_manager::holds_nobody_up(&agent, &node.dir.join("manager.sock")).await;
     agent.networks().teardown().await.unwrap();
     agent.clean_up();
@@ -478,6 +478,6 @@ async fn dead_shim(agent: &Agent) {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(parent), nix::sys::signal::Signal::SIGKILL).unwrap();
     let waited = containers.wait(created.id, WaitCondition::NotRunning).await.unwrap();
     assert_ne!(waited.exit_code, 0);
-    until("its process ends", || !Path::new(&format!("/proc/{pid}")).exists()).await;
+    until("the container's process exits", || !Path::new(&format!("/proc/{pid}")).exists()).await;
     containers.remove(created.id, false, true).await.unwrap();
 }

@@ -136,7 +136,7 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Channel, Error> {
         Endpoint::Unix(path) => connect_unix(path).await,
         Endpoint::Ssh(args) => connect_ssh(args).await,
         Endpoint::Tcp { host, .. } => {
-            Err(Error::Remote { address: host.clone(), reason: "tcp:// is used with certificates only".into() })
+            Err(Error::Remote { address: host.clone(), reason: "tcp:// requires TLS certificates".into() })
         }
     }
 }
@@ -151,7 +151,7 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
             let mut child = command.spawn()?;
             let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
             let (Some(stdin), Some(stdout)) = (stdin, stdout) else {
-                return Err(std::io::Error::other("ssh has no pipes"));
+                return Err(std::io::Error::other("failed to open the stdin and stdout of ssh"));
             };
             // The Tokio runtime reaps the child after the connection closes.
             Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(stdout, stdin)))
@@ -202,7 +202,7 @@ pub async fn connect_over(
 ) -> Result<Channel, Error> {
     let mut only = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: Uri| {
-        let only = only.take().ok_or_else(|| std::io::Error::other("the connection has ended"));
+        let only = only.take().ok_or_else(|| std::io::Error::other("the connection is closed"));
         std::future::ready(only)
     });
     let target =
@@ -288,7 +288,7 @@ impl Interceptor for Guard {
             return Ok(request);
         }
         Err(Status::failed_precondition(format!(
-            "this command cannot tell what it would do without doing it ({method})"
+            "this command does not support --dry-run ({method} is not allowed in a dry run)"
         )))
     }
 }
@@ -344,7 +344,7 @@ mod tests {
         for (service, method) in [("orca.control.v1.Control", "ApplyStack"), ("orca.node.v1.Node", "Exec"), ("", "")] {
             assert!(guard.call(request(service, method)).is_err(), "{method}");
         }
-        assert!(guard.call(Request::new(())).is_err(), "a call that nobody knows");
+        assert!(guard.call(Request::new(())).is_err(), "an unknown method is rejected");
         assert!(Guard::default().call(request("orca.control.v1.Control", "ApplyStack")).is_ok());
     }
 

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A required field is missing from a message.
-    #[error("a message has no {0}; is the other side of another version of Orca?")]
+    #[error("the message has no {0} field; the peer may be running a different version of Orca")]
     Missing(&'static str),
     /// A field has an invalid value, such as a malformed id or address, or an unknown enum number.
     #[error("the field {field} cannot be {value:?}")]
@@ -19,7 +19,7 @@ pub enum Error {
         value: String,
     },
     /// A list contains two objects with the same id.
-    #[error("the field {field} has {id} twice")]
+    #[error("the field {field} contains {id} twice")]
     Repeated {
         /// The field, as `message.field`.
         field: &'static str,
@@ -37,17 +37,17 @@ pub enum Error {
     #[error("there is no daemon socket at {}; is the daemon running? start it with `orca daemon`", path.display())]
     NoSocket { path: PathBuf },
     /// The socket exists but refuses connections, because its daemon has exited.
-    #[error("no daemon listens at {}; is it running? start it with `orca daemon`", path.display())]
+    #[error("no daemon is listening at {}; is it running? start it with `orca daemon`", path.display())]
     Refused { path: PathBuf },
     /// The user lacks permission to access the socket.
-    #[error("no permission to use the daemon at {}; use sudo, or join the group that owns the socket", path.display())]
+    #[error("permission denied for the daemon socket at {}; use sudo, or join the group that owns the socket", path.display())]
     Permission { path: PathBuf },
     /// Connecting to the socket failed for another reason, such as a path that is too long.
     #[error("cannot connect to the daemon at {}: {source}", path.display())]
     Connect { path: PathBuf, source: std::io::Error },
     /// `ssh` could not be started, or no daemon responded through it.
     #[error(
-        "cannot reach a daemon by `ssh {host}`: {}; does that command work, and is orca there?",
+        "cannot reach a daemon through `ssh {host}`: {}; check that this command works and that orca is installed on the host",
         root_cause(source)
     )]
     Ssh {
@@ -56,24 +56,24 @@ pub enum Error {
         source: tonic::transport::Error,
     },
     /// A remote daemon is unreachable, or one side rejected the other's certificate.
-    #[error("cannot use the daemon at {address}: {reason}")]
+    #[error("cannot connect to the daemon at {address}: {reason}")]
     Remote {
         /// The daemon's hostname or address.
         address: String,
         reason: String,
     },
     /// A certificate or key is invalid.
-    #[error("the {what} is of no use: {reason}")]
+    #[error("the {what} is invalid: {reason}")]
     Identity {
         /// The invalid item: `CA`, `certificate` or `key`.
         what: &'static str,
         reason: String,
     },
     /// The socket accepted the connection, but the HTTP/2 handshake failed.
-    #[error("cannot speak with the daemon at {}: {}; is it a daemon of Orca?", path.display(), root_cause(source))]
+    #[error("cannot communicate with the daemon at {}: {}; is it an Orca daemon?", path.display(), root_cause(source))]
     Transport { path: PathBuf, source: tonic::transport::Error },
     /// The connection broke during a call.
-    #[error("lost the connection to the daemon: {reason}; if it has ended, start it with `orca daemon` and try again")]
+    #[error("lost the connection to the daemon: {reason}; if it has exited, start it with `orca daemon` and try again")]
     Lost {
         /// The root cause of the transport error.
         reason: String,

@@ -121,7 +121,7 @@ impl NodeKey {
         let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random);
-        let document = document.map_err(|_| failed("the kernel gives no random numbers (getrandom(2) failed)"))?;
+        let document = document.map_err(|_| failed("cannot get random bytes (getrandom(2) failed)"))?;
         Self::from_pkcs8(document.as_ref())
     }
 
@@ -131,7 +131,7 @@ impl NodeKey {
     /// Returns [`Error::Identity`] if `text` is not a P-256 private key in PEM.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes());
-        let key = key.map_err(|_| Error::Identity { what: "key", reason: "it holds no private key in PEM".into() })?;
+        let key = key.map_err(|_| Error::Identity { what: "key", reason: "no PEM private key found".into() })?;
         Self::from_pkcs8(key.secret_pkcs8_der())
     }
 
@@ -154,7 +154,7 @@ impl NodeKey {
     /// Returns [`Error::Identity`] if either argument is not a CA certificate.
     pub fn vouch(&self, own: &str, other: &str) -> Result<String, Error> {
         let (own, other) = (certificate(own)?, certificate(other)?);
-        let no_ca = || Error::Identity { what: "CA", reason: "its certificate is not one that a CA has".into() };
+        let no_ca = || Error::Identity { what: "CA", reason: "not a CA certificate".into() };
         let issuer = said(&own).ok_or_else(no_ca)?[SUBJECT];
         let mut said = said(&other).ok_or_else(no_ca)?;
         (said[ALGORITHM], said[ISSUER]) = (der::ECDSA_SHA256, issuer);
@@ -165,9 +165,9 @@ impl NodeKey {
     fn signed(&self, said: &[u8]) -> Result<Vec<u8>, Error> {
         let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(self.pem.as_bytes());
-        let key = key.map_err(|_| failed("it holds no private key in PEM"))?;
+        let key = key.map_err(|_| failed("no PEM private key found"))?;
         let signature = pair(key.secret_pkcs8_der())?.sign(&SystemRandom::new(), said);
-        let signature = signature.map_err(|_| failed("the kernel gives no random numbers (getrandom(2) failed)"))?;
+        let signature = signature.map_err(|_| failed("cannot get random bytes (getrandom(2) failed)"))?;
         let bits = der::value(der::BITS, &[&[0], signature.as_ref()]);
         Ok(der::value(der::SEQUENCE, &[said, der::ECDSA_SHA256, &bits]))
     }
@@ -242,7 +242,7 @@ pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
 /// Returns [`Error::Identity`] if `text` contains no certificate.
 pub fn certificate(text: &str) -> Result<CertificateDer<'static>, Error> {
     let certificate = CertificateDer::from_pem_slice(text.as_bytes());
-    certificate.map_err(|_| Error::Identity { what: "CA", reason: "it holds no certificate in PEM".into() })
+    certificate.map_err(|_| Error::Identity { what: "CA", reason: "no PEM certificate found".into() })
 }
 
 #[cfg(test)]

@@ -178,7 +178,7 @@ mod tests {
         let releases = vec![types::Release::default()];
         let projects = Some(types::Projects { releases, ..types::Projects::default() });
         let brought = entry(log::command::Command::ImportProjects(log::ImportProjects { node: "x".into(), projects }));
-        assert_eq!(unknown(1, ENTRY, &brought).unwrap().unwrap(), "types.v1.Projects.releases");
+        assert_eq!(unknown(1, ENTRY, &brought).unwrap().unwrap(), "types.v1.LocalState.releases");
         let claims = types::NodeDescription { claims: vec![types::AddressClaim::default()], ..Default::default() };
         assert!(without_unknown(1, "types.v1.NodeDescription", &claims.encode_to_vec()).unwrap().is_empty());
         // A field from a future release: varint field 99 of the entry.
@@ -199,7 +199,10 @@ mod tests {
             std::fs::write(&path, &now).unwrap();
         }
         if let Ok(released) = std::fs::read_to_string(&path) {
-            assert!(released == now, "level {LEVEL} is released: raise LEVEL by one, and put {path} into BEFORE");
+            assert!(
+                released == now,
+                "level {LEVEL} is released: raise LEVEL by one, and add {path} to EARLIER_SCHEMAS"
+            );
         }
     }
 
@@ -209,7 +212,10 @@ mod tests {
             for (message, numbers) in known {
                 let now = &FIELDS[message];
                 let lost: Vec<_> = numbers.iter().filter(|number| !now.contains_key(number)).collect();
-                assert!(lost.is_empty(), "{message} has lost fields {lost:?}, which logs may hold");
+                assert!(
+                    lost.is_empty(),
+                    "{message} no longer has the fields {lost:?}, which existing logs may contain"
+                );
             }
         }
     }

@@ -41,7 +41,7 @@ impl Versions {
             return Ok(version);
         }
         let older = if self.highest < other.lowest { own } else { name };
-        Err(format!("{name} speaks {other} of the protocol, and {own} {self}: upgrade {older}"))
+        Err(format!("{name} supports protocol {other}, but {own} supports {self}: upgrade {older}"))
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
         let error = agree((2, 3), (1, 0)).unwrap_err();
         assert_eq!(
             error,
-            "the agent speaks version 1 of the protocol, and this manager versions 2 to 3: upgrade the agent"
+            "the agent supports protocol version 1, but this manager supports versions 2 to 3: upgrade the agent"
         );
         assert!(agree((1, 1), (2, 3)).unwrap_err().ends_with("upgrade this manager"));
     }

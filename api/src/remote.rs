@@ -86,7 +86,7 @@ async fn connect_as(
     patience: Duration,
 ) -> Result<Channel, Error> {
     let failed = |reason: String| Error::Remote { address: shown.to_owned(), reason };
-    let server = ServerName::try_from(name.to_owned()).map_err(|_| failed("that is no name of a host".into()))?;
+    let server = ServerName::try_from(name.to_owned()).map_err(|_| failed("invalid hostname".into()))?;
     // Make the first connection here to get a specific error, then pass it to the channel.
     let first = dial(&addresses, &config, &server, patience).await.map_err(|error| failed(explain(&error)))?;
     let mut first = Some(first);
@@ -120,7 +120,7 @@ async fn reach(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
             TcpStream::connect(address).await
         });
     }
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the hostname has no addresses");
     while let Some(tried) = tries.join_next().await {
         match tried.map_err(io::Error::other).and_then(|connected| connected) {
             Ok(stream) => return Ok(stream),
@@ -142,7 +142,8 @@ async fn dial(
         let mut stream = TlsConnector::from(config.clone()).connect(server.clone(), stream).await?;
         // A server that does not speak HTTP/2 would wait for a request while this client waits for its first byte.
         if stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
-            let reason = "what answers is no daemon of Orca: start one there with `orca daemon -H tcp://… --tlsverify`";
+            let reason =
+                "the server is not an Orca daemon: start one on that host with `orca daemon -H tcp://… --tlsverify`";
             return Err(io::Error::other(reason));
         }
         // In TLS 1.3, the daemon verifies the client certificate after the client has finished the handshake. The first
@@ -151,7 +152,10 @@ async fn dial(
         Ok(Begun { first: Some(first), stream })
     });
     let late = |_| {
-        let reason = format!("no answer within {} s: is the port right, and open in the firewall?", patience.as_secs());
+        let reason = format!(
+            "no response within {} s: check that the port is correct and open in the firewall",
+            patience.as_secs()
+        );
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };
     tokio::time::timeout(patience, dialled).await.unwrap_or_else(late)

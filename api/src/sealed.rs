@@ -16,19 +16,19 @@ pub const KEY_LEN: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     /// The record is truncated.
-    #[error("it is cut short")]
+    #[error("the record is truncated")]
     Truncated,
     /// The record has an unsupported format version.
-    #[error("its format is version {0}, and this release knows only {VERSION}")]
+    #[error("the record has format version {0}, but this release supports only version {VERSION}")]
     Version(u8),
     /// Authentication failed: the record is corrupted, or the key or associated data is wrong.
-    #[error("it is damaged, or of another key")]
+    #[error("the record is corrupted or was encrypted with a different key")]
     Sealed,
     /// The key is invalid.
-    #[error("its key is not usable for AES-256-GCM")]
+    #[error("the key is not valid for AES-256-GCM")]
     Key,
     /// The kernel provided no random bytes.
-    #[error("the kernel gives no random numbers (getrandom(2) failed)")]
+    #[error("cannot get random bytes (getrandom(2) failed)")]
     Random,
 }
 

@@ -136,8 +136,8 @@ fn certificates(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'st
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(broken(what)("it holds no certificate in PEM".into())),
-        Err(error) => Err(broken(what)(format!("it is no PEM of certificates: {error:?}"))),
+        Ok(_) => Err(broken(what)("no PEM certificate found".into())),
+        Err(error) => Err(broken(what)(format!("cannot parse PEM certificates: {error:?}"))),
     }
 }
 
@@ -156,7 +156,7 @@ impl Identity {
 
     fn own(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes());
-        let key = key.map_err(|_| broken("key")("it holds no private key in PEM".into()))?;
+        let key = key.map_err(|_| broken("key")("no PEM private key found".into()))?;
         Ok((certificates("certificate", &self.cert)?, key))
     }
 
@@ -216,7 +216,7 @@ pub fn names_of(certificate: &CertificateDer<'_>) -> Vec<String> {
 /// Returns [`Error::Identity`] with the reason if verification fails.
 pub fn certifies(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     let chain = certificates("certificate", chain)?;
-    let (first, rest) = chain.split_first().ok_or_else(|| broken("certificate")("there is none".into()))?;
+    let (first, rest) = chain.split_first().ok_or_else(|| broken("certificate")("the chain is empty".into()))?;
     let (roots, provider, now) = (Arc::new(roots(ca)?), Arc::new(ring::default_provider()), UnixTime::now());
     let refused = |error: rustls::Error| broken("certificate")(error.to_string());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
@@ -233,7 +233,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
     let Some(error) = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                "the other side hung up: is it a daemon of Orca with --tlsverify?".into()
+                "the server closed the connection: is it an Orca daemon started with --tlsverify?".into()
             }
             _ => error.to_string(),
         };
@@ -244,42 +244,41 @@ pub(crate) fn explain(error: &io::Error) -> String {
                 format!("the daemon's certificate has expired ({reason}): renew it on the daemon's machine")
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                format!("the daemon's certificate is not valid yet ({reason}): are both clocks right?")
+                format!("the daemon's certificate is not valid yet ({reason}): check the clocks of both machines")
             }
             CertificateError::ApplicationVerificationFailure => {
-                "what answers is not a manager of the cluster that the join token is of: is the address right, and the \
-                 token of the same cluster?"
+                "the server is not a manager of the cluster that issued the join token: check the address, and that the token is from the same cluster"
                     .into()
             }
             CertificateError::UnknownIssuer => {
-                "the daemon's certificate is not by the CA that is trusted here: is it the CA of that daemon?".into()
+                "the daemon's certificate was not issued by the trusted CA: check that this client uses the daemon's CA".into()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-                format!("the daemon's certificate is for another name ({reason}): use a name that is in it")
+                format!("the daemon's certificate is for another name ({reason}): connect with a name that the certificate lists")
             }
-            other => format!("the daemon's certificate is not accepted: {other}"),
+            other => format!("the daemon's certificate was rejected: {other}"),
         },
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
-                "the daemon says that this client's certificate has expired: get a new one".into()
+                "the daemon reports that this client's certificate has expired: get a new one".into()
             }
             AlertDescription::UnknownCA => {
-                "the daemon does not trust this client's certificate: it is not by the daemon's CA".into()
+                "the daemon does not trust this client's certificate: it was not issued by the daemon's CA".into()
             }
-            AlertDescription::CertificateRequired => "the daemon wants a certificate of this client".into(),
+            AlertDescription::CertificateRequired => "the daemon requires a client certificate".into(),
             AlertDescription::BadCertificate
             | AlertDescription::UnsupportedCertificate
             | AlertDescription::CertificateRevoked
             | AlertDescription::CertificateUnknown
             | AlertDescription::AccessDenied
-            | AlertDescription::DecryptError => format!("the daemon refuses this client's certificate: {alert:?}"),
+            | AlertDescription::DecryptError => format!("the daemon rejected this client's certificate: {alert:?}"),
             other => {
                 format!(
-                    "the other side broke the handshake off ({other:?}): is it a daemon of Orca, of a like version?"
+                    "the server aborted the TLS handshake ({other:?}): is it an Orca daemon of a compatible version?"
                 )
             }
         },
-        rustls::Error::InvalidMessage(_) => "what answers does not speak TLS".into(),
+        rustls::Error::InvalidMessage(_) => "the server does not support TLS".into(),
         other => other.to_string(),
     }
 }
@@ -293,7 +292,7 @@ mod tests {
         let identity = Identity { ca: "x".into(), cert: String::new(), key: String::new() };
         assert!(identity.client().unwrap_err().to_string().contains("private key"));
         assert!(identity.server(Clients::OfTheCa).unwrap_err().to_string().contains("the CA"));
-        assert_eq!(format!("{identity:?}"), "Identity", "no key in any log");
+        assert_eq!(format!("{identity:?}"), "Identity", "Debug must not reveal the key");
     }
 
     #[test]
@@ -301,7 +300,7 @@ mod tests {
         let explain = |error| explain(&io::Error::other(error));
         let bad = |error| explain(rustls::Error::InvalidCertificate(error));
         assert!(bad(CertificateError::Expired).contains("has expired"));
-        assert!(bad(CertificateError::UnknownIssuer).contains("is not by the CA"));
+        assert!(bad(CertificateError::UnknownIssuer).contains("was not issued by the trusted CA"));
         assert!(bad(CertificateError::NotValidForName).contains("another name"));
         assert!(
             explain(rustls::Error::AlertReceived(AlertDescription::UnknownCA)).contains("does not trust this client")

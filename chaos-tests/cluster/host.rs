@@ -46,7 +46,7 @@ impl Namespaces {
             {
                 break init;
             }
-            assert!(begin.elapsed() < PATIENCE, "no namespaces");
+            assert!(begin.elapsed() < PATIENCE, "timed out waiting for the namespaces");
             std::thread::sleep(Duration::from_millis(5));
         };
         let namespaces = Self { unshare, init };
@@ -143,7 +143,7 @@ impl Host {
             if switch.on_its_network("ip").args(words).stderr(Stdio::null()).status().unwrap().success() {
                 break;
             }
-            assert!(begin.elapsed() < PATIENCE, "no cable");
+            assert!(begin.elapsed() < PATIENCE, "timed out creating the host's veth pair");
             std::thread::sleep(Duration::from_millis(20));
         }
         switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
@@ -210,7 +210,7 @@ impl Host {
         while !self.orca(&["ps"]).status.success() {
             if begin.elapsed() > PATIENCE {
                 self.tell();
-                panic!("the daemon of {} does not answer", self.name());
+                panic!("timed out waiting for the daemon on {} to respond", self.name());
             }
             std::thread::sleep(Duration::from_millis(25));
         }

@@ -125,7 +125,7 @@ impl Cluster {
         while !done() {
             if begin.elapsed() > PATIENCE {
                 self.hosts.iter().for_each(Host::tell);
-                panic!("not within {PATIENCE:?}: {what}");
+                panic!("timed out after {PATIENCE:?} waiting until {what}");
             }
             std::thread::sleep(Duration::from_millis(50));
         }

@@ -121,11 +121,11 @@ impl Event {
         match self {
             Self::Land(proposal) => {
                 let names: Vec<String> = proposal.commands.iter().map(command_label).collect();
-                format!("land term {} {:?}: {}", proposal.term, proposal.author, names.join(", "))
+                format!("commit term {} {:?}: {}", proposal.term, proposal.author, names.join(", "))
             }
             Self::Assign { node, session, full, diff, .. } => {
                 let (new, gone) = (diff.upserts.tasks.len(), diff.removed_tasks.len());
-                format!("assign node {node} session {session} full {full}: {new} tasks, {gone} gone")
+                format!("assign node {node} session {session} full {full}: {new} tasks, {gone} removed")
             }
             Self::Report { node, session, reports } => {
                 let one = |(task, status): &(TaskId, TaskStatus)| {
@@ -137,13 +137,13 @@ impl Event {
                 )
             }
             Self::Perform { node, container, action, .. } => {
-                format!("perform node {node} {} {action:?}", container.short())
+                format!("execute node {node} {} {action:?}", container.short())
             }
             Self::Happened { node, container, event, .. } => {
-                format!("happened node {node} {} {event:?}", container.short())
+                format!("event node {node} {} {event:?}", container.short())
             }
             Self::Ended { node, container, generation, code } => {
-                format!("ended node {node} {} run {generation} code {code}", container.short())
+                format!("exited node {node} {} run {generation} code {code}", container.short())
             }
             other => format!("{other:?}"),
         }

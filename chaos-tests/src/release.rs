@@ -120,7 +120,7 @@ impl Release {
         let services = world.state().services.clone();
         world.commit(Author::User, vec![command]);
         if world.state().services != services {
-            return Err("the same plan is carried out twice".into());
+            return Err("the same plan was applied twice".into());
         }
         come_to_rest(world, is_out)
     }
@@ -184,17 +184,23 @@ fn service(key: &str, release: &str, behaviour: Behaviour) -> ServiceSpec {
 /// matches.
 fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<String> {
     let all: Vec<&Task> = world.state().tasks.values().map(Arc::as_ref).filter(|task| task.is_live()).collect();
-    let Some(web) = world.state().service_of_stack(STACK, "web") else { return Some("there is no web".into()) };
+    let Some(web) = world.state().service_of_stack(STACK, "web") else {
+        return Some("the web service does not exist".into());
+    };
     let now = web.update.as_ref().map(|update| update.state);
     if now != state {
-        return Some(format!("the update of web is {now:?}, and not {state:?}"));
+        return Some(format!("the update state of web is {now:?}, expected {state:?}"));
     }
     let serving = all.iter().filter(|task| task.service == web.id && task.status.serves());
     let mut serving: Vec<(u32, &str)> = serving.map(|task| (task.slot, task.spec.container.image.as_str())).collect();
     serving.sort_unstable();
     let image = format!("web:{release}");
     let is_whole = serving.iter().copied().eq((1..=REPLICAS).map(|slot| (slot, image.as_str())));
-    if is_whole { strays(world, &all) } else { Some(format!("{serving:?} serve, and not all of release {release}")) }
+    if is_whole {
+        strays(world, &all)
+    } else {
+        Some(format!("serving tasks are {serving:?}, expected all replicas of release {release}"))
+    }
 }
 
 /// An invariant that no `web` container starts before its release's gate has passed. Stores the releases whose gate has
@@ -213,7 +219,7 @@ impl Invariant for Gated {
         match record.spec.image.split_once(':') {
             Some(("gate", release)) if !begins => drop(self.0.insert(release.to_owned())),
             Some(("web", release)) if begins && !self.0.contains(release) => {
-                return Err(format!("{} begins before what it waits for", record.name));
+                return Err(format!("{} started before its dependency was met", record.name));
             }
             _ => {}
         }

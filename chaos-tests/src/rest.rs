@@ -44,7 +44,7 @@ impl World {
     pub(crate) fn unfinished(&self) -> Option<String> {
         let mut ids = self.manager.ids;
         let commands = plan(self.state(), self.wall_of_leader(), &mut ids).plan.commands;
-        commands.first().map(|command| format!("the leader still wants {command:?}"))
+        commands.first().map(|command| format!("the leader still plans {command:?}"))
     }
 
     fn unsettled(&self, service: &Service) -> Option<String> {
@@ -84,7 +84,7 @@ impl World {
         }
         if places != wanted {
             let tasks = self.tasks_in_words(service);
-            return Some(format!("service {name} has tasks of {places:?} instead of {wanted:?}: {tasks}"));
+            return Some(format!("service {name} has tasks in slots {places:?} instead of {wanted:?}: {tasks}"));
         }
         self.state().tasks_of(service.id).filter(is_there).find_map(|task| {
             let what = self.wrong(service, task)?;
@@ -100,33 +100,33 @@ impl World {
             format!("{place:?} v{version} {} {} {container:?}", task.desired, status.state)
         };
         let tasks: Vec<String> = self.state().tasks_of(service.id).map(words).collect();
-        format!("of v{}: {}", service.spec_version, tasks.join(", "))
+        format!("current spec v{}: {}", service.spec_version, tasks.join(", "))
     }
 
     fn wrong(&self, service: &Service, task: &Task) -> Option<String> {
         if task.spec_version != service.spec_version || task.desired > TaskState::Running {
-            return Some("is of an old spec or on its way out".into());
+            return Some("has an outdated spec or is shutting down".into());
         }
         let Some(node) = task.node.and_then(|node| self.node(node)) else {
-            return self.has_room(task).then(|| "has no node, though one has room".into());
+            return self.has_room(task).then(|| "is unassigned although a node could run it".into());
         };
         if task.status.state == TaskState::Orphaned {
             let may_stay = task.spec.container.restart.condition == RestartCondition::No;
             let may_stay = may_stay && !service.spec.rolls();
-            return (!may_stay).then(|| "is orphaned, and not replaced".into());
+            return (!may_stay).then(|| "is orphaned and has not been replaced".into());
         }
         let Some(reported) = node.statuses().find(|(id, _)| *id == task.id).map(|(_, status)| status) else {
-            return Some("its node does not know it".into());
+            return Some("is unknown to its node".into());
         };
         if *reported != task.status {
-            return Some(format!("its node says {} #{}", reported.state, reported.revision));
+            return Some(format!("its node reports {} #{}", reported.state, reported.revision));
         }
         let found = node.containers.iter().find(|(_, record)| record.task == task.id);
         let Some((id, record)) = found else { return Some("has no container".into()) };
         let runs = node.shims.get(id).is_some_and(Shim::runs);
         if task.desired == TaskState::Ready {
             let met = dependencies::verdict(self.state(), service).is_met();
-            return (met || runs).then(|| "is held back, and runs or could".into());
+            return (met || runs).then(|| "is held back although it is running or its dependencies are met".into());
         }
         judge(task, record, runs)
     }
@@ -146,11 +146,11 @@ impl World {
         let node = &self.nodes[index];
         let wanted = assignments(self.state(), node.id);
         if node.daemon.assignments.as_ref().is_none_or(|held| !held.diff(&wanted).is_empty()) {
-            return Some(format!("node {index} has other assignments than the manager"));
+            return Some(format!("the assignments of node {index} differ from the manager's"));
         }
         let action = worker::reconcile(&wanted, &node.observed(self.now())).into_iter().next();
         if let Some(action) = action {
-            return Some(format!("node {index} still wants {action:?}"));
+            return Some(format!("node {index} still has a pending action: {action:?}"));
         }
         let stray = node.containers.values().find(|record| !wanted.tasks.contains_key(&record.task));
         stray.map(|record| format!("node {index} still has {}", record.name))
@@ -168,7 +168,7 @@ fn judge(task: &Task, record: &Record, runs: bool) -> Option<String> {
         RestartCondition::Always | RestartCondition::UnlessStopped => false,
     };
     if task.intent.stopped {
-        return runs.then(|| "runs, though its user has stopped it".into());
+        return runs.then(|| "is running although a user stopped it".into());
     }
     let behaviour = Behaviour::of(&record.spec);
     // A task that a fault stopped or kept from starting stays down if its restart policy allows that.
@@ -183,25 +183,25 @@ fn judge(task: &Task, record: &Record, runs: bool) -> Option<String> {
         _ => false,
     };
     if ended {
-        return runs.then(|| "runs, though it has ended".into());
+        return runs.then(|| "is running although its task has terminated".into());
     }
     if state != TaskState::Running {
-        return Some("has not come to run".into());
+        return Some("has not reached the running state".into());
     }
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
     match behaviour {
-        Behaviour::Serves | Behaviour::Stubborn if !runs => Some("is said to run, and does not".into()),
+        Behaviour::Serves | Behaviour::Stubborn if !runs => Some("is reported as running but has no process".into()),
         Behaviour::Serves | Behaviour::Stubborn if record.spec.healthcheck.is_some() && health != Health::Healthy => {
             Some(format!("its health is {health:?}"))
         }
         // A container that is stopped for being unhealthy is treated like one that failed.
-        Behaviour::Sick if policy.ends_unhealthy => gives_up.then(|| "is to end".into()),
+        Behaviour::Sick if policy.ends_unhealthy => gives_up.then(|| "should have terminated".into()),
         Behaviour::Sick if !runs || health != Health::Unhealthy => {
-            Some(format!("is sick, and its health is {health:?}"))
+            Some(format!("should be running and unhealthy, but its health is {health:?}"))
         }
         // These containers exit and restart forever, unless their restart policy stops them.
-        Behaviour::Finishes if policy.condition == RestartCondition::OnFailure => Some("is to complete".into()),
-        Behaviour::Finishes | Behaviour::Fails if gives_up => Some("is to end".into()),
+        Behaviour::Finishes if policy.condition == RestartCondition::OnFailure => Some("should have completed".into()),
+        Behaviour::Finishes | Behaviour::Fails if gives_up => Some("should have terminated".into()),
         _ => None,
     }
 }

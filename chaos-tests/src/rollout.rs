@@ -66,11 +66,11 @@ impl Rollout {
         world.commit(Author::User, vec![Command::CreateService { spec: Box::new(self.spec(OLD)), ids }]);
         settle(world, |_, service, tasks| {
             let served = all_serve(tasks, service.spec_version);
-            (!served).then(|| "the old release does not serve".into())
+            (!served).then(|| "the old release is not serving".into())
         })?;
         world.invariants.push(Box::new(Served(self.least())));
         world.strike(strike);
-        let service = world.state().service_named(NAME).ok_or("the service is gone")?;
+        let service = world.state().service_named(NAME).ok_or("the service no longer exists")?;
         let (service, seen) = (service.id, service.meta.version);
         let update = Command::UpdateService { service, spec: Box::new(self.spec(NEW)), seen };
         world.commit(Author::User, vec![update]);
@@ -122,7 +122,10 @@ impl Rollout {
             FailureAction::Rollback => (UpdateState::RollbackCompleted, OLD),
         };
         if state != Some(expected) || service.spec.container.image != image {
-            return Some(format!("it is {state:?} with {}, and not {expected:?}", service.spec.container.image));
+            return Some(format!(
+                "the update state is {state:?} with image {}, expected {expected:?}",
+                service.spec.container.image
+            ));
         }
         let is_of = |task: &&&Task, image: &str| task.spec.container.image == image;
         let old = tasks.iter().filter(|task| is_of(task, OLD) && task.status.serves()).count();
@@ -133,7 +136,8 @@ impl Rollout {
             (UpdateState::Completed, _) if !self.succeeds() => (old, new) == (0, REPLICAS as usize),
             _ => all_serve(tasks, service.spec_version),
         };
-        (!is_as_documented).then(|| format!("{old} tasks of the old release serve, and there are {new} of the new"))
+        (!is_as_documented)
+            .then(|| format!("unexpected task counts: {old} serving on the old release, {new} on the new release"))
     }
 }
 
@@ -161,14 +165,16 @@ pub(crate) fn strays(world: &World, tasks: &[&Task]) -> Option<String> {
         shims.filter_map(|(id, _)| node.containers.get(id))
     });
     let stray = running.into_iter().find(|record| tasks.iter().all(|task| task.id != record.task));
-    stray.map(|record| format!("{} still runs", record.name))
+    stray.map(|record| format!("{} is still running", record.name))
 }
 
 /// Advances virtual time until `wrong` finds no problem with the service and its live tasks, and the leader has no work
 /// left.
 fn settle(world: &mut World, wrong: impl Fn(&World, &Service, &[&Task]) -> Option<String>) -> Result<(), String> {
     come_to_rest(world, |world| {
-        let Some(service) = world.state().service_named(NAME) else { return Some("the service is gone".into()) };
+        let Some(service) = world.state().service_named(NAME) else {
+            return Some("the service no longer exists".into());
+        };
         let tasks: Vec<&Task> = world.state().tasks_of(service.id).filter(|task| task.is_live()).collect();
         wrong(world, service, &tasks)
     })
@@ -198,6 +204,10 @@ impl Invariant for Served {
     fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
         let Moment::Ends { .. } = moment else { return Ok(()) };
         let running = world.nodes.iter().flat_map(|node| node.shims.values()).filter(|shim| Shim::runs(shim)).count();
-        if running < self.0 { Err(format!("only {running} containers run, and not {}", self.0)) } else { Ok(()) }
+        if running < self.0 {
+            Err(format!("only {running} containers are running, expected at least {}", self.0))
+        } else {
+            Ok(())
+        }
     }
 }

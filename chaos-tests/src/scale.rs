@@ -54,10 +54,10 @@ pub fn run(tasks: u32, both: Both) -> Result<Outcome, String> {
     let running = cluster.state.tasks.values().filter(|task| task.status.state == TaskState::Running).count();
     let wanted = services * TOGETHER;
     if running != wanted as usize {
-        return Err(format!("{running} tasks run instead of {wanted}"));
+        return Err(format!("{running} tasks are running, expected {wanted}"));
     }
     if let Some(left) = plan(&cluster.state, cluster.now, &mut cluster.ids).plan.commands.first() {
-        return Err(format!("everything runs, and the leader still wants {left:?}"));
+        return Err(format!("all tasks are running, but the leader still plans {left:?}"));
     }
     let Cluster { entries, bytes, .. } = cluster;
     Ok(Outcome { nodes, services, tasks: wanted, entries, bytes })
@@ -124,7 +124,7 @@ impl Cluster {
     fn take(&mut self, entry: &[u8]) -> Result<(), String> {
         self.now = Timestamp(self.now.0 + 1_000_000);
         if entry.len() > LARGEST_ENTRY {
-            return Err(format!("an entry has {} bytes", entry.len()));
+            return Err(format!("log entry is too large: {} bytes", entry.len()));
         }
         self.entries += 1;
         self.bytes += entry.len() as u64;

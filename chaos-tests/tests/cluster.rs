@@ -11,7 +11,10 @@ const INPUT: &str =
 
 #[test]
 fn five_hosts_come_up_are_broken_and_leave_nothing() {
-    assert!(include_str!("../Cargo.toml").contains("default-run = \"cluster\""), "cargo run needs --bin");
+    assert!(
+        include_str!("../Cargo.toml").contains("default-run = \"cluster\""),
+        "Cargo.toml must set default-run, or cargo run would need --bin"
+    );
     let program = Path::new(env!("CARGO_BIN_EXE_cluster"));
     let mut up = Command::new(program);
     up.args(["up", "5"]);
@@ -29,10 +32,10 @@ fn five_hosts_come_up_are_broken_and_leave_nothing() {
     assert_eq!(sockets.len(), 5, "{said}");
     let ids = said.lines().filter(|line| line.trim_start_matches("> ").len() == 25).count();
     assert!(ids == 5 && said.contains("back:ready"), "{said}{errors}");
-    assert!(errors.contains("fly is nothing that can be done to a host"), "{errors}");
+    assert!(errors.contains("unknown host command fly"), "{errors}");
     // The cluster's directory is removed, and none of its processes remain.
     let dir = Path::new(sockets[0]).ancestors().nth(3).unwrap();
-    assert!(!dir.exists(), "{} is left", dir.display());
+    assert!(!dir.exists(), "{} was not removed", dir.display());
     let left = Command::new("pgrep").args(["-af", dir.to_str().unwrap()]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&left.stdout), "");
 }

@@ -18,6 +18,6 @@ fn each_missing_defence_breaks_its_invariant() {
         assert_eq!(breach.as_ref().map(|breach| breach.invariant), Some(*invariant), "{mutant:?}: {breach:?}");
     }
     for (name, _) in INVARIANTS {
-        assert!(Mutant::ALL.iter().any(|(_, invariant)| invariant == name), "no mutant breaks {name}");
+        assert!(Mutant::ALL.iter().any(|(_, invariant)| invariant == name), "no mutant violates the invariant {name}");
     }
 }

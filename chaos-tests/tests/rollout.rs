@@ -37,7 +37,7 @@ fn a_leader_killed_at_any_step_of_a_release_leaves_one_release_whole() {
 fn broken_updates_are_noticed() {
     for mutant in Mutant::OF_ROLLOUTS {
         let mut rollouts = Rollout::all().into_iter().map(|rollout| Rollout { mutant: Some(mutant), ..rollout });
-        assert!(rollouts.any(|rollout| rollout.run(None).is_err()), "not noticed: {mutant:?}");
+        assert!(rollouts.any(|rollout| rollout.run(None).is_err()), "mutant was not detected: {mutant:?}");
     }
 }
 

@@ -28,7 +28,7 @@ fn each<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
 fn demand(failures: Vec<Failure>) {
     let seeds: Vec<u64> = failures.iter().map(|failure| failure.run.seed).collect();
     if let Some(first) = failures.first() {
-        panic!("\n{first}\nseeds that fail: {seeds:?}");
+        panic!("\n{first}\nfailing seeds: {seeds:?}");
     }
 }
 
@@ -48,7 +48,7 @@ fn one_seed_is_one_run() {
     for seed in 1000..1005 {
         let (one, other) = (run(seed), run(seed));
         assert_eq!(one, other);
-        assert!(one.is_some_and(|summary| summary.entries > 20), "nothing happens in seed {seed}");
+        assert!(one.is_some_and(|summary| summary.entries > 20), "seed {seed} produced too few log entries");
     }
     assert_ne!(run(1000), run(1001));
 }
@@ -59,7 +59,7 @@ fn every_mutant_is_caught() {
     let survivors: Vec<Mutant> = each(Mutant::ALL.len() as u64, |index| {
         Mutant::ALL.get(index as usize).copied().filter(|mutant| survives(Some(*mutant)))
     });
-    assert!(survivors.is_empty(), "not noticed: {survivors:?}");
+    assert!(survivors.is_empty(), "mutants were not detected: {survivors:?}");
 }
 
 #[test]

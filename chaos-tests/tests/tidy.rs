@@ -47,7 +47,7 @@ fn files_are_short() {
     );
     lengths.sort_unstable();
     let median = lengths[lengths.len() / 2];
-    assert!(median < LINES_MEDIAN, "half of the files have {median} lines or more");
+    assert!(median < LINES_MEDIAN, "the median file has {median} lines, which exceeds the limit");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn modules_have_names_that_mean_something() {
         inside.iter().any(|part| NAMELESS.contains(&part.to_string_lossy().as_ref()))
     };
     let found = rust_files().into_iter().filter(nameless);
-    demand(&found.map(|path| format!("{}: a name that says nothing", place(&path, 1))).collect::<Vec<_>>());
+    demand(&found.map(|path| format!("{}: the module name is too generic", place(&path, 1))).collect::<Vec<_>>());
 }
 
 #[test]
@@ -101,7 +101,11 @@ fn nothing_is_left_unfinished() {
 fn every_crate_says_what_it_is() {
     let roots = crates().into_iter().flat_map(|krate| [krate.join("src/lib.rs"), krate.join("src/main.rs")]);
     let silent = roots.filter(|path| path.is_file() && !fs::read_to_string(path).unwrap().starts_with("//!"));
-    demand(&silent.map(|path| format!("{}: a crate begins with //!", place(&path, 1))).collect::<Vec<_>>());
+    demand(
+        &silent
+            .map(|path| format!("{}: a crate root must start with a //! comment", place(&path, 1)))
+            .collect::<Vec<_>>(),
+    );
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Absence {
             return Err(Error::Connect(status.into()));
         }
         if !std::mem::replace(&mut self.told, true) {
-            progress::tell("Connection", "to the managers", "Lost, tried again", false);
+            progress::tell("Connection", "to the managers", "Lost, retrying", false);
         }
         tokio::time::sleep(RETRY).await;
         Ok(())
@@ -54,7 +54,7 @@ impl Absence {
     pub fn end(&mut self) {
         self.since = None;
         if std::mem::take(&mut self.told) {
-            progress::done("Connection", "to the managers", "There again");
+            progress::done("Connection", "to the managers", "Restored");
         }
     }
 }
@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn what_was_refused_is_not_asked_again() {
-        assert!(passes(&broken()) && passes(&Status::unavailable("nobody leads")));
-        assert!(!passes(&Status::not_found("no such service")) && !passes(&Status::internal("a defect")));
+        assert!(passes(&broken()) && passes(&Status::unavailable("no leader")));
+        assert!(!passes(&Status::not_found("no such service")) && !passes(&Status::internal("a bug")));
     }
 
     #[tokio::test]

@@ -58,8 +58,7 @@ async fn channel(host: &Host) -> Result<Channel> {
     let remote = |reason: String| api::Error::Remote { address: host.address.clone(), reason };
     let identity = host.identity.as_ref().ok_or_else(|| {
         remote(
-            "without certificates anybody could answer, or listen: set ORCA_TLS_VERIFY=1 and ORCA_CERT_PATH (ca.pem, cert.pem, \
-                key.pem), give --tlsverify, or make a context with ca=, cert= and key="
+            "TLS certificates are required to authenticate and encrypt the connection: set ORCA_TLS_VERIFY=1 and ORCA_CERT_PATH (ca.pem, cert.pem, key.pem), pass --tlsverify, or create a context with ca=, cert= and key="
                 .into(),
         )
     })?;
@@ -163,12 +162,14 @@ impl Client {
 /// Proxies standard input and output to the daemon's socket until both sides have closed.
 pub async fn dial_stdio(host: &Host) -> Result<()> {
     let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
-        let instead = "it is run by ssh on the daemon's machine, over its unix:// address".into();
+        let instead = "this command is meant to be run through ssh on the daemon's host, with a unix:// address".into();
         return Err(Error::Unsupported { what: format!("dial-stdio to {}", host.address), instead });
     };
     let socket = tokio::net::UnixStream::connect(&path).await;
     let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
     let mut own = tokio::io::join(tokio::io::stdin(), tokio::io::stdout());
     let copied = tokio::io::copy_bidirectional(&mut own, &mut socket).await;
-    copied.map(drop).map_err(|source| Error::Terminal { action: "pass bytes on", source })
+    copied
+        .map(drop)
+        .map_err(|source| Error::Terminal { action: "proxy standard input and output to the daemon", source })
 }

@@ -25,7 +25,7 @@ pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Some(at) = unix(text).or_else(|| rfc3339(text)) {
         return Ok(at);
     }
-    Err(format!("{text:?} is not a time: expected 10m, 2026-01-02T15:04:05Z or Unix seconds"))
+    Err(format!("invalid time {text:?}: expected a duration (10m), a timestamp (2026-01-02T15:04:05Z) or Unix seconds"))
 }
 
 fn unix(text: &str) -> Option<Timestamp> {

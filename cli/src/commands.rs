@@ -244,8 +244,7 @@ fn read() -> Result<Cli, u8> {
         complaint.code
     })?;
     if let Some(what) = daemon::vain_flag(&matches) {
-        let instead =
-            "a daemon that is upgraded goes on with the flags that it has; -H before `daemon` says which one".into();
+        let instead = "an upgraded daemon keeps its current flags; to select the daemon, put -H before `daemon`".into();
         crate::output::manner::complain(
             &Error::Unsupported { what: format!("{what} with `daemon upgrade`"), instead },
             surface::BAD_FLAG,
@@ -273,15 +272,18 @@ pub fn main() -> ExitCode {
     let command = match command {
         Command::Daemon(args) if args.asks() => Command::Daemon(args),
         Command::Daemon(_) if choice.host.is_some() || choice.tls.by_flag() => {
-            let instead = "write them behind `daemon`: before it they say which daemon to talk to".into();
+            let instead = "put these flags after `daemon`; before it, they select the daemon to connect to".into();
             return end(
-                Err(Error::Unsupported { what: "an address or certificates before `daemon`".into(), instead }),
+                Err(Error::Unsupported { what: "passing an address or certificates before `daemon`".into(), instead }),
                 1,
             );
         }
         Command::Daemon(_) if log.is_given() => {
-            let instead = "write --log LEVEL behind `daemon`: before it they are for commands".into();
-            return end(Err(Error::Unsupported { what: "--debug and --log-level before `daemon`".into(), instead }), 1);
+            let instead = "use --log LEVEL after `daemon`; before it, these flags apply only to client commands".into();
+            return end(
+                Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead }),
+                1,
+            );
         }
         Command::Daemon(args) => return end(daemon::run(*args), 1),
         Command::Completion(args) => return end(manual::completion(&args), 1),
@@ -318,7 +320,7 @@ pub fn main() -> ExitCode {
             Command::Context(verb) => context::run(&choice, verb).await,
             command => {
                 let host = context::resolve(&choice)?;
-                tracing::debug!(address = host.address, context = host.context, "this daemon is meant");
+                tracing::debug!(address = host.address, context = host.context, "selected daemon");
                 run(&host, command).await
             }
         }
@@ -422,7 +424,7 @@ mod tests {
     #[test]
     fn arguments_after_the_image_are_the_commands() {
         let cli = Cli::try_parse_from(["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"]);
-        let Command::Run(args) = cli.unwrap().command else { panic!("not run") };
+        let Command::Run(args) = cli.unwrap().command else { panic!("expected the run command") };
         drop(args);
     }
 }

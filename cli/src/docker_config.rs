@@ -103,10 +103,10 @@ pub fn prune_filters(given: &[String], by_age: bool) -> Result<Vec<String>> {
         let reason = match filter.split_once('=') {
             Some(("label" | "label!", _)) => continue,
             Some(("until", _)) if by_age => continue,
-            Some(("until", _)) => "volumes are not pruned by age: take it out of the file first",
+            Some(("until", _)) => "volumes cannot be pruned by age: remove this filter from the file first",
             _ => "expected until=TIME, label=KEY[=VALUE] or label!=KEY[=VALUE]",
         };
-        let flag = "pruneFilters of Docker's config.json";
+        let flag = "pruneFilters in Docker's config.json";
         return Err(Error::Flag { flag, value: filter.clone(), reason: reason.into() });
     }
     Ok(given.iter().cloned().chain(more).collect())
@@ -118,7 +118,7 @@ impl DockerConfig {
         static READ: OnceLock<DockerConfig> = OnceLock::new();
         READ.get_or_init(|| {
             Self::load().unwrap_or_else(|error| {
-                eprintln!("WARNING: {error}; nothing of it is heeded");
+                eprintln!("WARNING: {error}; ignoring the file");
                 Self::default()
             })
         })

@@ -27,7 +27,7 @@ pub async fn find(client: &Client, name: &str) -> Result<(Client, String)> {
         Err(status) if status.code() == Code::NotFound => Err(missing.into()),
         // This node is a worker, or its manager cannot search the cluster right now.
         Err(status) => Err(Error::Daemon {
-            message: format!("{} on this node; on others: {}", missing.message(), status.message()),
+            message: format!("{} on this node; cannot search other nodes: {}", missing.message(), status.message()),
             code: None,
             missing: true,
         }),

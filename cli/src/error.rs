@@ -19,7 +19,7 @@ pub enum Error {
     #[error(transparent)]
     Connect(#[from] api::Error),
     /// A daemon could not be started in the background.
-    #[error("the daemon did not come up: {reason}; its log is {}", log.display())]
+    #[error("the daemon failed to start: {reason}; see its log at {}", log.display())]
     DaemonStart {
         reason: String,
         /// The path of the daemon's log file.
@@ -123,7 +123,9 @@ impl From<tonic::Status> for Error {
         let code = status.metadata().get(EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
         let message = match status.code() {
             tonic::Code::Unavailable => format!("the daemon went away: {}", status.message()),
-            tonic::Code::Unimplemented => format!("this daemon is of another version: {}", status.message()),
+            tonic::Code::Unimplemented => {
+                format!("the daemon's version does not support this request: {}", status.message())
+            }
             _ => status.message().to_owned(),
         };
         // Name the node if the error came from a node other than the one that the client is connected to.

@@ -24,7 +24,7 @@ impl Filters {
             let (key, value) = pair.split_once('=').ok_or_else(|| refuse("expected KEY=VALUE".into()))?;
             let key = key.trim().to_ascii_lowercase();
             if !keys.contains(&key.as_str()) {
-                return Err(refuse(format!("invalid filter '{key}': there are {}", keys.join(", "))));
+                return Err(refuse(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
             }
             filters.add(&key, value.trim()).map_err(refuse)?;
         }
@@ -95,7 +95,7 @@ impl Filters {
             Some(value) => Err(Error::Flag {
                 flag: "--filter",
                 value: format!("{key}={value}"),
-                reason: format!("invalid filter '{key}={value}': there are {}", known.join(", ")),
+                reason: format!("invalid filter '{key}={value}': expected one of {}", known.join(", ")),
             }),
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     fn values_are_alternatives_and_keys_are_not() {
         let filters = filters(&["name=^web", "name=db$", "label=a", "label=b=2"]);
         assert!(filters.matches("name", "web-1") && filters.matches("name", "my-db") && !filters.matches("name", "x"));
-        assert!(filters.matches("id", "anything"), "no filter of this key");
+        assert!(filters.matches("id", "anything"), "an unfiltered key always matches");
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assert!(filters.fits_labels(&labels(&[("a", ""), ("b", "2")])));
         assert!(!filters.fits_labels(&labels(&[("a", ""), ("b", "3")])));
@@ -149,7 +149,7 @@ mod tests {
         }
         assert!(filters(&["dangling=perhaps"]).switch("dangling").is_err());
         assert_eq!(filters(&["dangling=1"]).switch("dangling").unwrap(), Some(true));
-        assert!(filters(&["name=["]).matches("name", "a[b"), "no pattern: as it stands");
+        assert!(filters(&["name=["]).matches("name", "a[b"), "an invalid regex is matched literally");
     }
 
     #[test]

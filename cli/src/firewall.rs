@@ -99,7 +99,7 @@ async fn set(host: &Host, rule: Rule, access: Option<Access>) -> Result<()> {
     let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };
     let reply = client.control.set_firewall_rule(request).await?.into_inner();
     if access.is_none() && !reply.changed {
-        return Err(Error::NotConverged("there is no such rule: `orca firewall ls` shows those that there are".into()));
+        return Err(Error::NotConverged("no such firewall rule: run `orca firewall ls` to list the rules".into()));
     }
     Ok(())
 }

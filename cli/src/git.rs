@@ -141,13 +141,13 @@ impl GitRef {
             return Ok(self.reference.clone());
         }
         if matches!(self.scheme, "http" | "git") {
-            eprintln!("WARNING: {} is fetched without encryption: whoever is on the way may change it", self.shown());
+            eprintln!("WARNING: {} is fetched without encryption and could be modified in transit", self.shown());
         }
         // The `^{}` suffix also lists the commit that an annotated tag points to.
         let peeled = format!("{}^{{}}", self.reference);
         let args = ["ls-remote", "--exit-code", "--", &self.remote, &self.reference, &peeled];
         let ran = self.git(Path::new("/"), &args)?;
-        let missing = || self.failed(format!("it has no {:?}", self.reference));
+        let missing = || self.failed(format!("no such ref {:?}", self.reference));
         match ran.code {
             Some(0) => meant(&ran.output, &self.reference).ok_or_else(missing),
             Some(2) => Err(missing()),
@@ -205,7 +205,7 @@ impl GitRef {
     pub fn within(&self, checkout: &Path, path: &Path) -> Result<()> {
         match (path.canonicalize(), checkout.canonicalize()) {
             (Ok(real), Ok(root)) if real.starts_with(&root) => Ok(()),
-            _ => Err(self.failed(format!("{} leads out of it", path.display()))),
+            _ => Err(self.failed(format!("{} is outside the repository", path.display()))),
         }
     }
 
@@ -242,8 +242,8 @@ impl GitRef {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(keeper.group());
         let child = command.spawn().map_err(|source| match source.kind() {
             std::io::ErrorKind::NotFound => Error::Unsupported {
-                what: format!("what is in the repository {}", self.shown()),
-                instead: "the program git is not installed here: install it, or clone the repository yourself".into(),
+                what: format!("fetching the repository {}", self.shown()),
+                instead: "git is not installed: install it, or clone the repository yourself".into(),
             },
             _ => Error::File { action: "run", path: "git".into(), source },
         })?;
@@ -272,7 +272,7 @@ impl GitRef {
                     let group = rustix::process::Pid::from_child(&keeper.0);
                     let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
                     let _ = child.wait();
-                    return Err(self.failed(format!("git has not ended within {} s", PATIENCE.as_secs())));
+                    return Err(self.failed(format!("git did not finish within {} s", PATIENCE.as_secs())));
                 }
                 None => std::thread::sleep(Duration::from_millis(10)),
             }

@@ -50,8 +50,8 @@ pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
 fn known(word: &str) -> Result<&'static str> {
     let mut kinds = OF_NODES.into_iter().chain(OF_MANAGERS);
     kinds.find(|kind| *kind == word).ok_or_else(|| {
-        let plugins = if word == "plugin" { "Orca has no plug-ins; " } else { "" };
-        let reason = format!("{plugins}there are {}, {}", OF_NODES.join(", "), OF_MANAGERS.join(", "));
+        let plugins = if word == "plugin" { "Orca does not support plugins; " } else { "" };
+        let reason = format!("{plugins}expected one of {}, {}", OF_NODES.join(", "), OF_MANAGERS.join(", "));
         Error::Flag { flag: "--type", value: word.to_owned(), reason }
     })
 }
@@ -154,6 +154,9 @@ mod tests {
     fn every_kind_is_known_but_plugins() {
         assert_eq!(known("secret").unwrap(), "secret");
         let error = known("plugin").unwrap_err().to_string();
-        assert!(error.contains("Orca has no plug-ins") && error.contains("volume, service, task, node"), "{error}");
+        assert!(
+            error.contains("Orca does not support plugins") && error.contains("volume, service, task, node"),
+            "{error}"
+        );
     }
 }

@@ -67,7 +67,9 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
-        eprintln!("orca: {panic}\nThis is a defect of Orca: please report it, with these lines and with what you did.");
+        eprintln!(
+            "orca: {panic}\nThis is a bug in Orca. Please report it with this output and the steps to reproduce it."
+        );
     }));
     let mut args = std::env::args_os();
     let _program = args.next();

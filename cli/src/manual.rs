@@ -23,7 +23,7 @@ pub struct CompletionArgs {
 fn name(text: &str) -> Result<String, String> {
     let fine = text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
-    if fine { Ok(text.to_owned()) } else { Err("expected a command's name, such as docker".into()) }
+    if fine { Ok(text.to_owned()) } else { Err("expected a command name, such as docker".into()) }
 }
 
 /// Writes the completion script for a shell to standard output.

@@ -112,7 +112,7 @@ pub async fn join<T: From<Input> + Send + 'static>(
             Some(()) = requests.recv() => {
                 asked += 1;
                 if asked == ENOUGH {
-                    eprintln!("\ngot {ENOUGH} SIGTERM/SIGINTs, forcefully exiting; the process goes on");
+                    eprintln!("\ngot {ENOUGH} SIGTERM/SIGINTs, forcefully exiting; the process in the container is still running");
                     return Err(Error::Exit(1));
                 }
             }

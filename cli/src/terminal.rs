@@ -37,8 +37,8 @@ pub fn check_input() -> Result<()> {
         return Ok(());
     }
     // The message starts with Docker's wording, because users search for it.
-    let reason = "the input device is not a TTY: leave out -t, or run the command in a terminal";
-    Err(Error::Terminal { action: "join it to the container's", source: std::io::Error::other(reason) })
+    let reason = "the input device is not a TTY: omit -t, or run the command in a terminal";
+    Err(Error::Terminal { action: "attach to the container's terminal", source: std::io::Error::other(reason) })
 }
 
 /// Returns the detach key sequence from the flag, from Docker's configuration file, or Docker's default, in that order.
@@ -121,7 +121,8 @@ pub struct HiddenInput {
 impl HiddenInput {
     /// Disables echo on standard input (termios(3)).
     pub fn enter() -> Result<Self> {
-        let error = |error: rustix::io::Errno| Error::Terminal { action: "hide what is typed", source: error.into() };
+        let error =
+            |error: rustix::io::Errno| Error::Terminal { action: "disable terminal echo", source: error.into() };
         let stdin = std::io::stdin();
         let before = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
         let mut hidden = before.clone();

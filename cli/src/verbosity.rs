@@ -70,9 +70,8 @@ fn own(level: LevelFilter) -> Targets {
 pub fn filter(text: &str) -> Result<Targets, String> {
     let level = |word: &str| match word {
         "off" => Ok(LevelFilter::OFF),
-        _ => {
-            level(&word.to_ascii_lowercase()).map_err(|_| format!("{word:?} is none of off, error, warn, info, debug"))
-        }
+        _ => level(&word.to_ascii_lowercase())
+            .map_err(|_| format!("{word:?} is not a log level: expected off, error, warn, info or debug")),
     };
     if !text.contains([',', '=']) {
         return level(text).map(own);
@@ -82,7 +81,7 @@ pub fn filter(text: &str) -> Result<Targets, String> {
     text.split(',').try_fold(Targets::new(), |filter, part| match part.split_once('=') {
         None => Ok(filter.with_default(level(part)?)),
         Some((module, word)) if is_module(module) => Ok(filter.with_target(module, level(word)?)),
-        Some((other, _)) => Err(format!("{other:?} is not the name of a module, such as manager::raft")),
+        Some((other, _)) => Err(format!("{other:?} is not a module name such as manager::raft")),
     })
 }
 

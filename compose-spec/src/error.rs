@@ -99,7 +99,7 @@ pub enum Error {
     NoProjectName,
     /// No Compose file exists in the directory or its ancestors.
     #[error(
-        "no configuration file provided: not found: none of compose.yaml, compose.yml, docker-compose.yml, docker-compose.yaml in {directory} or above it"
+        "no configuration file provided: not found: none of compose.yaml, compose.yml, docker-compose.yml, docker-compose.yaml exists in {directory} or its parent directories"
     )]
     NoFile { directory: String },
     /// The Compose files are empty.

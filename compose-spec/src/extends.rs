@@ -92,7 +92,7 @@ impl Pass<'_, '_, '_> {
             return Err(Error::invalid(
                 extends.span,
                 path,
-                format!("more than {CHAIN_LIMIT} services extend one another"),
+                format!("extends chain is longer than {CHAIN_LIMIT} services"),
             ));
         }
         self.chain.push(here);

@@ -44,16 +44,19 @@ fn one(loader: &mut Loader, entry: &Node, place: &str, scope: &Scope) -> Result<
     let files: Result<Vec<PathBuf>, Error> = paths.iter().map(|path| file(loader, entry, path, place, scope)).collect();
     let files = files?;
     let Some(main) = files.first() else {
-        return Err(Error::invalid(entry.span, place, "needs a path").into());
+        return Err(Error::invalid(entry.span, place, "path is required").into());
     };
     if scope.including.contains(main) || scope.file == main {
         let chain = scope.including.iter().chain([main]).map(|file| text(file)).collect();
         return Err(Error::IncludeCycle { at: entry.span.into(), chain }.into());
     }
     if scope.including.len() >= NESTING_LIMIT {
-        return Err(
-            Error::invalid(entry.span, place, format!("includes nest deeper than {NESTING_LIMIT} files")).into()
-        );
+        return Err(Error::invalid(
+            entry.span,
+            place,
+            format!("includes are nested more than {NESTING_LIMIT} levels deep"),
+        )
+        .into());
     }
     let directory = match entry.get("project_directory").and_then(Node::as_str).filter(|path| !path.is_empty()) {
         Some(path) => join(scope.directory, path),

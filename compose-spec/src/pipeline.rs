@@ -88,7 +88,7 @@ impl<'f> Loader<'f> {
             |reason: &str| Error::Read { at: from.into(), what: "open", file: name.clone(), reason: reason.to_owned() };
         self.opened += 1;
         if self.opened > FILE_LIMIT {
-            return Err(unreadable(&format!("more than {FILE_LIMIT} files are involved")));
+            return Err(unreadable(&format!("the project loads more than {FILE_LIMIT} files")));
         }
         let bytes = match (name.as_str(), self.stdin) {
             ("-", Some(bytes)) => bytes.to_vec(),
@@ -211,7 +211,7 @@ impl<'f> Loader<'f> {
             {
                 let mut error = Error::mistyped(service, format!("services.{name}"), "a mapping");
                 if schema::is_service_key(name) {
-                    error = error.with_hint(format!(": {name} is a service's attribute: indent it below a service"));
+                    error = error.with_hint(format!(": {name} is a service attribute, so indent it under a service"));
                 }
                 return Err(error.into());
             }

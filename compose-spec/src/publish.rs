@@ -123,7 +123,7 @@ pub fn renamed(name: &str, text: &str, names: &[(&Named, String)]) -> Result<Str
             let error = Error::Unsupported {
                 at: Span { source, ..named.at }.into(),
                 path: format!("services.{}: publishing {:?}", named.service, named.path),
-                hint: Some("write the name on one line and without escapes"),
+                hint: Some("write the path on one line and without escapes"),
             };
             return Err(Errors::from(error).locate(&sources));
         };

@@ -105,17 +105,17 @@ fn trigger(service: &Service<'_>, item: &Node) -> Result<Trigger, &'static str> 
         let items = item.get(key).and_then(Node::as_list).unwrap_or_default();
         items.iter().filter_map(Node::as_str).map(str::to_owned).collect()
     };
-    let action = text("action").as_deref().and_then(Action::parse).ok_or("it has no action")?;
+    let action = text("action").as_deref().and_then(Action::parse).ok_or("action is required")?;
     let exec = item.get("exec").and_then(hook);
     match (action, &exec) {
         (Action::SyncExec, None) => return Err("exec is required for the action sync+exec"),
         (Action::SyncExec, Some(_)) | (_, None) => {}
-        (_, Some(_)) => return Err("exec is for the action sync+exec alone"),
+        (_, Some(_)) => return Err("exec is allowed only with the action sync+exec"),
     }
     Ok(Trigger {
         service: service.name.to_owned(),
         action,
-        path: text("path").ok_or("it has no path")?.into(),
+        path: text("path").ok_or("path is required")?.into(),
         target: text("target"),
         ignore: texts("ignore"),
         include: texts("include"),

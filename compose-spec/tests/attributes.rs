@@ -17,16 +17,16 @@ use serde_json::{Value, json};
 
 /// Keys whose sample value has no effect by design, each with the reason.
 const INERT: [(&str, &str); 7] = [
-    ("models.*.name", "a name for people"),
-    ("services.*.gpus.capabilities", "gpu is meant without it"),
+    ("models.*.name", "the name is only descriptive"),
+    ("services.*.gpus.capabilities", "gpu is always implied"),
     (
         "networks.*.attachable",
-        "true is the default under `up`; as in Swarm, a stack's network is attachable only if it says so",
+        "true is the default under `up`; as in Swarm, a stack's network is attachable only if this is set",
     ),
-    ("services.*.ports.app_protocol", "a hint for tools"),
-    ("services.*.volumes.consistency", "a hint for Docker on a Mac"),
-    ("networks.*.ipam.driver", "default is the only one"),
-    ("volumes.*.driver", "local is the only one"),
+    ("services.*.ports.app_protocol", "it is a hint for other tools"),
+    ("services.*.volumes.consistency", "it is a hint for Docker for Mac"),
+    ("networks.*.ipam.driver", "default is the only IPAM driver"),
+    ("volumes.*.driver", "local is the only volume driver"),
 ];
 
 struct Memory(HashMap<PathBuf, Vec<u8>>);
@@ -205,7 +205,7 @@ fn judge(
                 stack = Some(found);
                 break;
             }
-            Err(None) => panic!("{target}: {} makes no sense", kept.unwrap_or_default()),
+            Err(None) => panic!("{target}: invalid sample {}", kept.unwrap_or_default()),
             Err(Some(refused)) => {
                 let mut whole = false;
                 for (path, reason) in refused {
@@ -274,11 +274,11 @@ fn tables(known: &[String], verdicts: &BTreeMap<String, Verdict>, notes: &BTreeM
             let below: Vec<&String> = known.iter().filter(|other| other.starts_with(&prefix)).collect();
             let elsewhere = ELSEWHERE.iter().find(|(key, _)| *path == format!("services.*.{key}"));
             let mut words = match &verdicts[path] {
-                Verdict::Carried if elsewhere.is_some() => format!("carried: {}", elsewhere.unwrap().1),
-                Verdict::Carried => "carried".to_owned(),
-                Verdict::Inert(why) => format!("nothing to do: {why}"),
-                Verdict::Refused(hint) if hint.is_empty() => "refused".into(),
-                Verdict::Refused(hint) => format!("refused: {hint}"),
+                Verdict::Carried if elsewhere.is_some() => format!("supported: {}", elsewhere.unwrap().1),
+                Verdict::Carried => "supported".to_owned(),
+                Verdict::Inert(why) => format!("no effect: {why}"),
+                Verdict::Refused(hint) if hint.is_empty() => "rejected".into(),
+                Verdict::Refused(hint) => format!("rejected: {hint}"),
             };
             if let Some(note) = notes.get(path) {
                 words.push_str(&format!(" — {note}"));
@@ -289,10 +289,10 @@ fn tables(known: &[String], verdicts: &BTreeMap<String, Verdict>, notes: &BTreeM
             for other in odd {
                 let name = &other[prefix.len()..];
                 match &verdicts[*other] {
-                    Verdict::Carried => words.push_str(&format!("; `{name}` carried")),
-                    Verdict::Inert(why) => words.push_str(&format!("; `{name}`: nothing to do, {why}")),
-                    Verdict::Refused(hint) if hint.is_empty() => words.push_str(&format!("; `{name}` refused")),
-                    Verdict::Refused(hint) => words.push_str(&format!("; `{name}` refused: {hint}")),
+                    Verdict::Carried => words.push_str(&format!("; `{name}` supported")),
+                    Verdict::Inert(why) => words.push_str(&format!("; `{name}` has no effect: {why}")),
+                    Verdict::Refused(hint) if hint.is_empty() => words.push_str(&format!("; `{name}` rejected")),
+                    Verdict::Refused(hint) => words.push_str(&format!("; `{name}` rejected: {hint}")),
                 }
             }
             let names: Vec<String> = below.iter().map(|other| format!("`{}`", &other[prefix.len()..])).collect();
@@ -324,9 +324,9 @@ fn every_key_is_carried_or_refused_as_the_page_says() {
         }
     }
     ignored.retain(|line| !verdicts.contains_key(line.split(' ').next().unwrap()));
-    assert!(ignored.is_empty(), "accepted and ignored:\n{}", ignored.join("\n"));
+    assert!(ignored.is_empty(), "keys are accepted but silently ignored:\n{}", ignored.join("\n"));
     let missing: Vec<&String> = known.iter().filter(|path| !verdicts.contains_key(*path)).collect();
-    assert!(missing.is_empty(), "no sample shows {missing:?}");
+    assert!(missing.is_empty(), "no sample covers {missing:?}");
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/COMPOSE.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();

@@ -142,7 +142,7 @@ fn an_included_project_has_variables_of_its_own() {
     assert_eq!(value("b").as_str(), Some("inner"));
     let stack = compose_spec::translate(&project, &TranslateOptions::default(), &files).unwrap();
     assert_eq!(stack.secrets[0].data.reveal(), b"inner");
-    assert!(!project.config_yaml().contains("content"), "a secret's value is not printed");
+    assert!(!project.config_yaml().contains("content"), "secret values must not be printed");
 }
 
 #[test]
@@ -169,7 +169,11 @@ fn config(text: &[(&str, &str)], change: impl FnOnce(&mut LoadOptions)) -> Strin
 fn details_that_follow_the_reference() {
     let one = |text: &str| config(&[("compose.yaml", text)], |_| {});
     let ports = one("services: {a: {image: x, ports: [{target: 80, published: 8080}, '8080:80', '8080:80']}}");
-    assert_eq!(ports.matches("target: 80").count(), 2, "the number 8080 is not the text: {ports}");
+    assert_eq!(
+        ports.matches("target: 80").count(),
+        2,
+        "the number 8080 and the string must not be deduplicated: {ports}"
+    );
     let replicas = one("services: {a: {image: x, scale: 2, deploy: {mode: replicated}}}");
     assert!(replicas.contains("replicas: 2") && replicas.contains("scale: 2"), "{replicas}");
     let unnamed = one("services: {a: {image: x, networks: [n, m]}}\nnetworks: {n: {name: ''}, m: {}}");
@@ -200,7 +204,7 @@ fn services_are_chosen_by_patterns_too() {
         let change = |options: &mut LoadOptions| options.services = names.iter().map(|name| (*name).into()).collect();
         load(&options(change), &files(&text)).map(|loaded| loaded.project.service_names().join(" "))
     };
-    assert_eq!(chosen(&["web*"]).unwrap(), "web1", "only those that are enabled");
+    assert_eq!(chosen(&["web*"]).unwrap(), "web1", "patterns match only enabled services");
     assert_eq!(chosen(&["web2", "d?"]).unwrap(), "db web2");
     assert!(chosen(&["x*"]).is_err());
 }
@@ -225,9 +229,12 @@ fn errors_say_where_and_what_to_do() {
     for (text, expected) in [
         (
             "services:\n  web:\n  image: nginx",
-            "3:10: services.image must be a mapping, not a string: image is a service's attribute: indent it below a service",
+            "3:10: services.image must be a mapping, not a string: image is a service attribute, so indent it under a service",
         ),
-        ("web:\n  image: nginx", "1:1: additional properties 'web' not allowed: services belong below \"services:\""),
+        (
+            "web:\n  image: nginx",
+            "1:1: additional properties 'web' not allowed: services must be defined under \"services:\"",
+        ),
         (
             "services: {a: {image: x, ports: '80:80'}}",
             "services.a.ports must be a list, not a string: write [\"80:80\"]",
@@ -236,7 +243,7 @@ fn errors_say_where_and_what_to_do() {
         ("services: {a: {image: x, environment: [A: b]}}", "not a mapping: if it is text, quote it: \"A: b\""),
         ("services: {a: {image: x, cpus: two}}", "1:32: services.a.cpus: \"two\" is not a number"),
         ("services: {a: {image: x, cpus: '${C:-two}'}}", "error while interpolating services.a.cpus"),
-        ("services: {a b: {image: x}}", "'a b' not allowed: a name has letters, digits, '.', '_' and '-'"),
+        ("services: {a b: {image: x}}", "'a b' not allowed: names may contain only letters, digits, '.', '_' and '-'"),
         (
             "services: {a: {image: x, deploy: {resources: {limits: {mem: 1g}}}}}",
             "'mem' not allowed, did you mean \"memory\"?",
@@ -251,7 +258,7 @@ fn errors_say_where_and_what_to_do() {
         ),
         (
             "services: {a: {image: x, volumes: ['data:/d']}}",
-            "undefined volume \"data\": declare it below \"volumes:\" at the top level",
+            "undefined volume \"data\": declare it under \"volumes:\" at the top level",
         ),
         (
             "services: {a: {image: x, depends_on: [bb]}, bbb: {image: x}}",
@@ -259,7 +266,7 @@ fn errors_say_where_and_what_to_do() {
         ),
         (
             "services: {a: {image: x, depends_on: [b]}, b: {image: x, profiles: [dev]}}",
-            "depends on undefined service \"b\": it is only there with --profile dev",
+            "depends on undefined service \"b\": enable it with --profile dev",
         ),
         (
             "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, depends_on: [a]}",
@@ -271,5 +278,5 @@ fn errors_say_where_and_what_to_do() {
         assert_eq!(found.lines().count(), 1, "{found}");
     }
     let both = told("services: {a: {image: x, network_mode: 'service:b'}}");
-    assert_eq!(both.lines().count(), 1, "said once: {both}");
+    assert_eq!(both.lines().count(), 1, "the error must be reported once: {both}");
 }

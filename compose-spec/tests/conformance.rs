@@ -139,8 +139,8 @@ fn run(directory: &Path) -> Option<Result<(), String>> {
     let loaded = load(&options(&case), &files);
     Some(match (loaded, accepted) {
         (Err(_), false) => Ok(()),
-        (Err(errors), true) => Err(format!("refused: {errors}")),
-        (Ok(_), false) => Err(format!("accepted, but: {}", case["error"])),
+        (Err(errors), true) => Err(format!("unexpectedly rejected: {errors}")),
+        (Ok(_), false) => Err(format!("accepted, but expected error: {}", case["error"])),
         (Ok(loaded), true) => {
             let expected = std::fs::read_to_string(directory.join("expected.json")).unwrap_or_default();
             let expected = expected.replace("@CASE_DIR@", ROOT).replace("@PARENT@", "/conformance");
@@ -179,7 +179,7 @@ const WRONG: [(&str, &str); 2] = [
     ),
     (
         "compose-e2e-pkg-e2e-fixtures-build-test-ssh-compose-d8f1a5",
-        "ssh may name a key's file (build.md, ssh); only the reference's JSON writer stumbles over it",
+        "ssh may specify a key file (build.md, ssh); only compose-go's JSON encoder fails on it",
     ),
 ];
 

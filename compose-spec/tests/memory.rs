@@ -83,5 +83,5 @@ fn memory_is_linear_in_the_text() {
         "ten times the services take {ratio:.1} times the memory ({small} and {large} bytes)"
     );
     let each = large / 2000;
-    assert!(each < 60_000, "{each} bytes a service");
+    assert!(each < 60_000, "{each} bytes per service");
 }

@@ -54,7 +54,7 @@ fn files_as_people_write_them() {
         assert_eq!(
             loaded(&name, &directory(&canonical)).config_yaml(),
             canonical,
-            "{name}: its canonical form is another's"
+            "{name}: the canonical form changes when it is loaded again"
         );
         let kept = path.with_extension("canonical");
         if std::env::var_os("ORCA_BLESS").is_some() {

@@ -69,7 +69,7 @@ fn override_files_resets_and_profiles() {
     let loaded = read(&project(&[("compose.yaml", APP.as_bytes()), ("compose.override.yml", over)])).unwrap();
     let db = loaded.project.service("db").unwrap();
     assert_eq!(db.image(), Some("other"));
-    assert!(loaded.project.service("web").is_none(), "its profile isn't active");
+    assert!(loaded.project.service("web").is_none(), "the profile of web is not active");
     let web = &loaded.project.disabled["web"];
     assert!(web.get("logging").is_none());
     assert_eq!(web.get("ports").unwrap().as_list().unwrap().len(), 1);
@@ -138,13 +138,13 @@ fn long_chains_end_in_errors() {
     let mut text = String::from("services:\n");
     (0..20_000).for_each(|at| text.push_str(&format!("  s{at}: {{extends: s{}}}\n", at + 1)));
     let message = read(&project(&[("compose.yaml", text.as_bytes())])).unwrap_err().to_string();
-    assert!(message.contains("extend one another"), "{message}");
+    assert!(message.contains("extends chain is longer than"), "{message}");
     let names: Vec<String> = (0..200).map(|at| format!("f{at}.yaml")).collect();
     let texts: Vec<String> = (0..200).map(|at| format!("include: [f{}.yaml]", at + 1)).collect();
     let mut files: Vec<(&str, &[u8])> =
         names.iter().zip(&texts).map(|(name, text)| (&**name, text.as_bytes())).collect();
     files.push(("compose.yaml", b"include: [f0.yaml]"));
-    assert!(read(&project(&files)).unwrap_err().to_string().contains("includes nest deeper"));
+    assert!(read(&project(&files)).unwrap_err().to_string().contains("includes are nested more than"));
     let mut waiting = String::from("services:\n");
     (0..5_000).for_each(|at| waiting.push_str(&format!("  s{at}: {{image: x, depends_on: [s{}]}}\n", at + 1)));
     waiting.push_str("  s5000: {image: x}\n");
@@ -271,7 +271,11 @@ fn naming_a_service_activates_its_profiles_and_its_dependencies() {
     assert_eq!(named(text, &["a"]).unwrap().project.service_names(), ["a", "b"]);
     assert_eq!(named(text, &["nope"]).unwrap_err().to_string(), "no such service: nope");
     let text = "services:\n  db: {image: x, profiles: [p]}\n  web: {image: x, depends_on: [db]}\n";
-    assert_eq!(named(text, &["db"]).unwrap().project.service_names(), ["db"], "others may want it, too");
+    assert_eq!(
+        named(text, &["db"]).unwrap().project.service_names(),
+        ["db"],
+        "a selected service may also be a dependency of unselected services"
+    );
     assert_eq!(named(text, &["db", "web"]).unwrap().project.service_names(), ["db", "web"]);
     assert!(named(text, &["web"]).unwrap_err().to_string().contains("--profile p"));
 }

@@ -74,7 +74,7 @@ fn archive(binary: impl Read, size: u64, writer: impl io::Write) -> io::Result<(
     let mut binary = binary.take(size);
     tar.append_data(&mut header(EntryType::Regular, 0o755, size), "orca", &mut binary)?;
     if binary.limit() > 0 {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the binary is shorter than its size"));
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the binary is shorter than its declared size"));
     }
     tar.finish()
 }

@@ -37,12 +37,12 @@ impl Digest {
     pub fn from_hex(hex: &str) -> Result<Digest> {
         let invalid = |reason| Error::InvalidDigest { text: hex.to_owned(), reason };
         if hex.len() != 64 {
-            return Err(invalid("a sha256 digest has 64 hex digits"));
+            return Err(invalid("expected 64 hex digits"));
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
             let (Some(high), Some(low)) = (nibble(pair[0]), nibble(pair[1])) else {
-                return Err(invalid("only 0-9 and a-f are hex digits here"));
+                return Err(invalid("only the characters 0-9 and a-f are allowed"));
             };
             *byte = high << 4 | low;
         }
@@ -65,7 +65,7 @@ impl FromStr for Digest {
         match text.split_once(':') {
             Some(("sha256", hex)) => Digest::from_hex(hex).map_err(|_| Error::InvalidDigest {
                 text: text.to_owned(),
-                reason: "sha256: needs 64 lower-case hex digits",
+                reason: "expected 64 lower-case hex digits after sha256:",
             }),
             _ => Err(Error::InvalidDigest { text: text.to_owned(), reason: "only sha256 digests are supported" }),
         }

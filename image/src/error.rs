@@ -34,7 +34,7 @@ pub enum Error {
     InUse { id: String, how: &'static str, state: &'static str, container: String },
     #[error("invalid filter {text:?}: {reason}")]
     InvalidFilter { text: String, reason: &'static str },
-    #[error("{reference} names a digest: a tag is needed here")]
+    #[error("{reference} is a digest reference: a tag is required")]
     TagNeeded { reference: String },
 
     #[error("digest mismatch on {what}: expected {expected}, got {actual}")]
@@ -51,11 +51,13 @@ pub enum Error {
     InvalidArchive { reason: String },
     #[error("invalid archive entry {entry:?}: {reason}")]
     InvalidEntry { entry: String, reason: String },
-    #[error("layer {layer} is refused: {reason}")]
+    #[error("invalid layer {layer}: {reason}")]
     InvalidLayer { layer: Digest, reason: String },
     #[error("archive exceeds the limit of {limit} {what}")]
     LimitExceeded { what: &'static str, limit: u64 },
-    #[error("the build context has more than 2,000,000 files, or 256 MiB of names: leave some out with .dockerignore")]
+    #[error(
+        "the build context has more than 2,000,000 files or 256 MiB of file names: exclude files with .dockerignore"
+    )]
     ContextTooLarge,
     #[error("{image} has no image for platform {wanted}: it has {}", .available.join(", "))]
     NoPlatform { image: String, wanted: String, available: Vec<String> },
@@ -68,7 +70,7 @@ pub enum Error {
     NoSuchPath { path: String },
 
     #[error(
-        "image store {path} has version {found}, this program knows {known}: use the program version that wrote it, or a newer one"
+        "image store {path} has format version {found}, but this release supports version {known}: use the release that wrote it, or a newer one"
     )]
     StoreVersion { path: PathBuf, found: u64, known: u64 },
     #[error("image store {path} is in use by another process")]
@@ -77,7 +79,7 @@ pub enum Error {
     Unpack { layer: Digest, reason: String },
 
     #[error(
-        "cannot write {path}: its disk is full but for the last {kept} MiB, left to what runs; 'orca system prune' removes what nobody needs"
+        "cannot write {path}: the disk is full (the last {kept} MiB are reserved for running containers); run 'orca system prune' to remove unused data"
     )]
     DiskFull { path: PathBuf, kept: u64 },
     #[error("cannot {action} {what}: {source}")]

@@ -48,7 +48,10 @@ fn unpack(dir: &Path, archive: &[u8], limits: Limits) -> Result<()> {
 #[test]
 fn hostile_layers_are_refused_by_name() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(Limits::default().entries < 1_000_000, "a million files are refused as 1,001 are here");
+    assert!(
+        Limits::default().entries < 1_000_000,
+        "the default limit must reject a million files, as the limit here rejects 1,001"
+    );
     let limits = Limits { entries: 1000, bytes: 1 << 20 };
     let file = |path: &str| entry(path, Kind::File(1));
     let link = |path: &str, to: &str| entry(path, Kind::Symlink(to.as_bytes().to_vec()));
@@ -59,18 +62,18 @@ fn hostile_layers_are_refused_by_name() {
     let table: Vec<(&str, Vec<Entry>, &str)> = vec![
         ("path traversal", vec![file("../escaped")], ".."),
         ("deep traversal", vec![file("a/b/../../../escaped")], ".."),
-        ("a hard link out", vec![hard("l", "../../etc/passwd")], "leads out"),
+        ("a hard link that escapes the root", vec![hard("l", "../../etc/passwd")], "escapes the image"),
         ("a hard link to itself", vec![hard("l", "l")], "not in the layer"),
-        ("a disk", vec![entry("disk", Kind::BlockDevice(8, 0))], "device"),
-        ("memory", vec![entry("mem", Kind::CharDevice(1, 1))], "device"),
-        ("overlayfs's whiteout", vec![entry("gone", Kind::CharDevice(0, 0))], "device"),
-        ("a whiteout of nothing", vec![file(".wh.")], "whiteout"),
+        ("a block device", vec![entry("disk", Kind::BlockDevice(8, 0))], "device"),
+        ("the memory device", vec![entry("mem", Kind::CharDevice(1, 1))], "device"),
+        ("a raw overlayfs whiteout", vec![entry("gone", Kind::CharDevice(0, 0))], "device"),
+        ("a whiteout with an empty name", vec![file(".wh.")], "whiteout"),
         ("a whiteout of the parent", vec![file("a/.wh...")], "whiteout"),
-        ("below a whiteout", vec![file(".wh.x/y")], "whiteout"),
-        ("overlayfs's attributes", vec![fake], "overlayfs"),
+        ("an entry inside a whiteout", vec![file(".wh.x/y")], "whiteout"),
+        ("overlayfs xattrs", vec![fake], "overlayfs"),
         ("deep nesting", vec![file(&"d/".repeat(300))], "components"),
-        ("a link to nowhere as a parent", vec![link("l", "/none"), file("l/x")], "leads nowhere"),
-        ("a loop as a parent", vec![link("a", "b"), link("b", "a"), file("a/x")], "symlinks"),
+        ("a dangling symlink as a parent", vec![link("l", "/none"), file("l/x")], "dangling symlink"),
+        ("a symlink loop as a parent", vec![link("a", "b"), link("b", "a"), file("a/x")], "symlinks"),
         ("a file as a parent", vec![file("f"), file("f/x")], "not a directory"),
         ("too many entries", many, "entries"),
         ("too many bytes", vec![entry("big", Kind::File(2 << 20))], "bytes"),
@@ -94,9 +97,9 @@ fn damaged_archives_are_refused_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let whole = archive(&[entry("a", Kind::File(3000))]);
     for (what, bytes, reason) in [
-        ("nothing", Vec::new(), "empty"),
+        ("empty input", Vec::new(), "empty"),
         ("truncated", whole[..1500].to_vec(), "truncated"),
-        ("no archive", vec![b'x'; 4096], "not a tar"),
+        ("not an archive", vec![b'x'; 4096], "not a tar"),
         ("a damaged header", [&whole[..100], b"zz", &whole[102..]].concat(), "tar"),
         ("damaged gzip", [&[0x1f, 0x8b, 8, 0][..], &[0xff; 600]].concat(), "corrupt"),
     ] {
@@ -238,7 +241,7 @@ fn a_bomb_is_refused_before_it_goes_off() {
     let error = unpack(dir.path(), &bomb, Limits::default()).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
     let store = crate::content::ContentStore::open(dir.path(), &dir.path().join("staging")).unwrap();
-    let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a bomb was taken") };
+    let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a decompression bomb was accepted") };
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
     // A copy has no declared size, so extraction stops when the compression ratio gets too high.
     let (owner, conflicts, within) = (Owner::Caller, Conflicts::Refused, Within::Root);
@@ -342,7 +345,7 @@ fn mutated_archives_do_no_harm() {
     }
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     let left: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left.len(), 2, "only the blob and the directory beside stay: {left:?}");
+    assert_eq!(left.len(), 2, "only the blob and the sibling directory may remain: {left:?}");
 }
 
 #[test]

@@ -91,8 +91,8 @@ pub fn check_reach(path: &str, caller: Caller) -> Result<(), String> {
     let is_trusted = matches!(caller, Caller::Local | Caller::Node { role: NodeRole::Manager, .. });
     match (is_trusted, api::carried::is_answered(path)) {
         (true, true) => Ok(()),
-        (true, false) => Err(format!("{path} is not answered for other nodes: ask the node itself")),
-        (false, _) => Err("only managers reach other nodes".to_owned()),
+        (true, false) => Err(format!("{path} cannot be proxied to another node: run the command on that node")),
+        (false, _) => Err("only managers can send requests to other nodes".to_owned()),
     }
 }
 
@@ -105,10 +105,10 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
     let Peer { node, role, cluster, key } = peer;
     let known = state.cluster.as_ref();
     if known.is_some_and(|known| known.id != *cluster) {
-        return Err(format!("node {node} is of another cluster, {cluster}"));
+        return Err(format!("node {node} belongs to another cluster ({cluster})"));
     }
     let is_open = known.is_some_and(|known| known.identity.is_some());
-    let gone = || format!("node {node} was removed from the cluster: make it leave with `orca swarm leave --force`");
+    let gone = || format!("node {node} was removed from the cluster: run `orca swarm leave --force` on it");
     match state.nodes.get(node) {
         Some(known) if known.key == *key => {
             // The manager role requires both the state and the certificate to agree. The exception is Raft: a demoted
@@ -125,8 +125,8 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
         Some(_) if path.starts_with(RAFT) && *role == NodeRole::Manager && !is_open => {
             Ok(Caller::Node { node: *node, role: *role })
         }
-        Some(known) if known.key.is_empty() => Err(format!("node {node} has left the cluster: make it join again")),
-        Some(_) => Err(format!("node {node} is known by another key: was its data directory copied?")),
+        Some(known) if known.key.is_empty() => Err(format!("node {node} has left the cluster: it must join again")),
+        Some(_) => Err(format!("node {node} is registered with another key: was its data directory copied?")),
         // A lagging manager may not know the leader that is replicating to it yet.
         None if path.starts_with(RAFT) && *role == NodeRole::Manager => {
             match known.is_some_and(|known| known.removed.contains_key(node)) {
@@ -173,9 +173,9 @@ pub fn check(path: &str, caller: Caller) -> Result<(), String> {
     };
     match (allowed, caller) {
         (true, _) => Ok(()),
-        (false, Caller::Stranger) => Err(format!("{path} is not for those without a certificate of the cluster")),
-        (false, Caller::Local) => Err(format!("{path} is for other managers only")),
-        (false, Caller::Node { role, .. }) => Err(format!("{path} is not for a {role}")),
+        (false, Caller::Stranger) => Err(format!("{path} requires a certificate issued by this cluster")),
+        (false, Caller::Local) => Err(format!("{path} can only be called by other managers")),
+        (false, Caller::Node { role, .. }) => Err(format!("{path} cannot be called by a {role}")),
     }
 }
 
@@ -269,7 +269,7 @@ mod tests {
         ));
         state.nodes[&NODE].manager = Some(model::ManagerMember { raft: 1, address: String::new() });
         assert!(is_a_known_leader(&state, &manager, append));
-        assert!(!is_a_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "who asks for votes leads not");
+        assert!(!is_a_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "a candidate is not a leader");
         state.cluster_mut().removed.insert(NODE, Timestamp(1));
         assert!(!may_be_a_newer_manager(&state, &manager, append));
     }

@@ -49,22 +49,22 @@ pub struct Backup {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not in the backup format.
-    #[error("it is no backup of a cluster: `orca swarm backup` writes one")]
+    #[error("the file is not a cluster backup: create one with `orca swarm backup`")]
     Form,
     /// The file ends prematurely.
-    #[error("it is cut short: it was not copied whole")]
+    #[error("the file is truncated: it may not have been copied completely")]
     Truncated,
     /// The header cannot be decrypted.
-    #[error("this is not the key that it was sealed with, or its beginning is damaged")]
+    #[error("wrong backup key, or the file's header is corrupt")]
     Key,
     /// The chunk with this index cannot be decrypted.
-    #[error("it is damaged: piece {0} does not open with the key that the ones before open with")]
+    #[error("the file is corrupt: cannot decrypt chunk {0}")]
     Damaged(u64),
     /// The state does not match the digest in the header.
-    #[error("the state in it is not the one that its header has the digest of")]
+    #[error("the state does not match the digest in the file's header")]
     Digest,
     /// This release cannot decode the backup's contents.
-    #[error("it was made by release {release}, and this one does not understand it ({reason}): use that release")]
+    #[error("this release cannot decode a backup created by release {release} ({reason}): use that release")]
     Content {
         /// The release that created the backup.
         release: String,
@@ -188,7 +188,7 @@ pub fn open(mut input: impl Read, key: &KeptKey) -> Result<Backup, BackupError> 
     let header = sealer.open(Place::BackupHeader, &sealed).map_err(|_| BackupError::Key)?;
     let unknown = |release: &str, reason: String| BackupError::Content { release: release.to_owned(), reason };
     let header = HeaderRecord::decode(header.as_slice()).map_err(|error| unknown("(unknown)", error.to_string()))?;
-    let bad = |field: &str| unknown(&header.release, format!("its {field} is none"));
+    let bad = |field: &str| unknown(&header.release, format!("invalid {field} in the header"));
     let nonce = header.nonce.as_slice().try_into().map_err(|_| bad("nonce"))?;
     let about = About {
         cluster: header.cluster.parse().map_err(|_| bad("cluster"))?,
@@ -295,8 +295,11 @@ mod tests {
         assert_eq!((backup.about.cluster, backup.about.version), (ClusterId::from_random(9), 5));
         assert_eq!(backup.about.made_at, Timestamp(7));
         assert!(matches!(open(bytes.as_slice(), &KeptKey::new([2; 32])), Err(BackupError::Key)));
-        assert!(backup.shown.is_none(), "nobody else has to know");
-        assert!(seal(&State::default(), None, &KeptKey::new([1; 32]), Timestamp(7)).is_err(), "of no cluster");
+        assert!(backup.shown.is_none(), "the client identity is omitted without an external CA");
+        assert!(
+            seal(&State::default(), None, &KeptKey::new([1; 32]), Timestamp(7)).is_err(),
+            "a state without a cluster cannot be backed up"
+        );
     }
 
     /// `ORCA_BLESS=1` writes the golden file only if it is missing. A new format needs a new file.
@@ -334,6 +337,6 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(open(changed.as_slice(), &key).is_err(), "bit {bit}");
         }
-        assert!(open([bytes.as_slice(), &[0]].concat().as_slice(), &key).is_err(), "something behind it");
+        assert!(open([bytes.as_slice(), &[0]].concat().as_slice(), &key).is_err(), "trailing data is rejected");
     }
 }

@@ -14,13 +14,13 @@ pub enum Error {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The operation requires the leader.
-    #[error("this manager is not the leader: try again on another one, or wait for the election to end")]
+    #[error("this manager is not the leader: retry on another manager, or wait for the election to finish")]
     NotLeader,
     /// Leadership changed during the proposal, so the change may or may not have been applied.
-    #[error("the leader changed while the change was being made: look whether it is there before trying again")]
+    #[error("the leader changed while the change was being committed: check whether it was applied before retrying")]
     Uncertain,
     /// The disk has no space for the Raft log.
-    #[error("no change can be made: the disk of {} is full ({free} bytes free, {needed} needed); make room there", path.display())]
+    #[error("cannot apply changes: the disk holding {} is full ({free} bytes free, {needed} needed); free up some space", path.display())]
     DiskFull {
         /// A path on the full file system.
         path: PathBuf,
@@ -30,7 +30,7 @@ pub enum Error {
         needed: u64,
     },
     /// The change exceeds the size limit of a log entry.
-    #[error("the change is {size} bytes long, more than the {limit} that fit into one: split it")]
+    #[error("the change is {size} bytes, which exceeds the limit of {limit}: split it into smaller changes")]
     TooLarge {
         /// The size of the change in bytes.
         size: usize,
@@ -70,8 +70,7 @@ pub enum Error {
     #[error("cannot read the raft snapshot {}: {flaw}", path.display())]
     Snapshot { path: PathBuf, flaw: RecordFlaw },
     /// The Raft log belongs to another node.
-    #[error("the raft log {} was written by node {found}, and this is node {expected}: was the data directory copied? \
-        Give each node its own", path.display())]
+    #[error("the raft log {} was written by node {found}, but this is node {expected}: was the data directory copied? Each node needs a separate data directory", path.display())]
     OtherNode {
         path: PathBuf,
         /// The node that wrote the log.
@@ -80,21 +79,19 @@ pub enum Error {
         expected: NodeId,
     },
     /// A log entry or Raft snapshot contains data that this release does not support.
-    #[error("cannot apply entry {index} of the raft log: {reason}; run a release that knows it")]
+    #[error("cannot apply entry {index} of the raft log: {reason}; run a release that supports it")]
     UnknownEntry { index: u64, reason: String },
     /// Raft has stopped.
     #[error("this manager has stopped: {reason}")]
     Stopped { reason: String },
     /// The manager did not become ready in time.
-    #[error(
-        "the manager was not ready within {seconds} s of its start: see its log for what the disk or the log lacks"
-    )]
+    #[error("the manager did not become ready within {seconds} s: check the daemon log for disk or raft errors")]
     NotReady {
         /// The timeout that expired.
         seconds: u64,
     },
     /// A joining manager is still catching up on the log.
-    #[error("manager {manager:x} lacks {entries} entries yet")]
+    #[error("manager {manager:x} is still {entries} entries behind")]
     Behind {
         /// The manager's Raft ID.
         manager: u64,
@@ -102,16 +99,15 @@ pub enum Error {
         entries: u64,
     },
     /// A joining manager has not responded recently.
-    #[error("manager {manager:x} does not answer: it gets a vote when it does")]
+    #[error("manager {manager:x} is not responding: it becomes a voter once it responds")]
     Unheard {
         /// The manager's Raft ID.
         manager: u64,
     },
     /// Removing this manager would leave the others without a quorum.
     #[error(
-        "{manager} has to stay a manager for now: {} not answer, and without it too few managers would be left to decide anything. \
-        Bring back who does not answer, or demote it first (`orca node demote`)",
-        do_not(silent)
+        "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring the unreachable managers back, or demote them first (`orca node demote`)",
+        join_with_verb(silent)
     )]
     Needed {
         /// Display name of the manager that was to be removed.
@@ -120,13 +116,13 @@ pub enum Error {
         silent: Vec<String>,
     },
     /// The Raft membership cannot be changed right now.
-    #[error("the group of managers cannot be changed now: {reason}")]
+    #[error("cannot change the raft membership right now: {reason}")]
     Members { reason: String },
     /// A certificate could not be issued.
     #[error("the cluster's CA cannot issue a certificate: {reason}")]
     Authority { reason: String },
     /// A node presented an invalid public key.
-    #[error("the public key is no point on P-256: is the node of another version of Orca?")]
+    #[error("the public key is not a P-256 point: is the node running a different version of Orca?")]
     PublicKey,
     /// The manager's state is locked, and no unlock key was given.
     #[error(
@@ -135,19 +131,18 @@ pub enum Error {
     Locked,
     /// The given unlock key does not decrypt the manager's state.
     #[error(
-        "invalid key: it does not open this manager's state. Was it rotated since? `orca swarm unlock-key` on a manager that is not \
-        locked prints the present one; a manager that was off meanwhile opens with the one of then"
+        "invalid key: it does not unlock this manager. Was the key rotated? Run `orca swarm unlock-key` on an unlocked manager to print the current key. A manager that was offline during the rotation needs the previous key"
     )]
     WrongKey,
     /// The node's private key, which is locked together with the state, cannot be encrypted or decrypted. The key or
     /// the state is corrupt.
-    #[error("this node's own key cannot be sealed or opened: {0}")]
+    #[error("cannot encrypt or decrypt this node's private key: {0}")]
     NodeKey(RecordFlaw),
     /// A backup cannot be created or read.
-    #[error("the backup cannot be used: {0}")]
+    #[error("cannot use the backup: {0}")]
     Backup(#[from] crate::backup::BackupError),
     /// The kernel provided no random bytes.
-    #[error("the kernel gives no random numbers (getrandom(2) failed)")]
+    #[error("cannot get random bytes from the kernel (getrandom(2) failed)")]
     Random,
     /// A thread could not be started.
     #[error("cannot start the thread {name}: {source}")]
@@ -158,27 +153,25 @@ pub enum Error {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFlaw {
     /// The record ends prematurely.
-    #[error("it is cut short; restore the file from a backup")]
+    #[error("it is truncated; restore the file from a backup")]
     Truncated,
     /// The record has an unsupported format version.
-    #[error("its format is version {0}, and this release knows only 1; run the release that wrote it")]
+    #[error("it has format version {0}, but this release only supports version 1; run the release that wrote it")]
     Version(u8),
     /// Authentication failed: the record is corrupt, or belongs to another key, location or cluster.
-    #[error(
-        "it is damaged, or the key file beside it is not the one it was written with; restore both from one backup"
-    )]
+    #[error("it is corrupt, or was written with a different key file; restore both files from the same backup")]
     Sealed,
     /// The decrypted content cannot be decoded.
-    #[error("it is not understood ({0}); run the release that wrote it")]
+    #[error("it cannot be decoded ({0}); run the release that wrote it")]
     Content(String),
     /// The log has a gap at this record.
-    #[error("it is missing while later ones are there; restore the file from a backup")]
+    #[error("it is missing although later records exist; restore the file from a backup")]
     Missing,
     /// The encryption key is invalid.
-    #[error("its key is not usable for AES-256-GCM")]
+    #[error("its key is not a valid AES-256-GCM key")]
     Key,
     /// The kernel provided no random bytes.
-    #[error("the kernel gives no random numbers (getrandom(2) failed)")]
+    #[error("cannot get random bytes from the kernel (getrandom(2) failed)")]
     Random,
 }
 
@@ -196,7 +189,7 @@ impl From<api::sealed::Flaw> for RecordFlaw {
 }
 
 /// Joins the names and appends the matching verb: "A does" or "A, B do".
-fn do_not(who: &[String]) -> String {
+fn join_with_verb(who: &[String]) -> String {
     format!("{} {}", who.join(", "), if who.len() == 1 { "does" } else { "do" })
 }
 

@@ -45,7 +45,7 @@ pub trait Signer: std::fmt::Debug + Send + Sync {
 }
 
 fn failed(url: &str, reason: impl std::fmt::Display) -> Error {
-    Error::Authority { reason: format!("the external CA at {url}: {reason}") }
+    Error::Authority { reason: format!("external CA at {url}: {reason}") }
 }
 
 /// Issues a node certificate with the currently issuing CA, whether built-in or external. An external CA needs a
@@ -69,7 +69,7 @@ pub async fn issue(
         return ca::issue(identity, wanted, now);
     }
     if request.is_empty() {
-        return Err(failed(url, "it signs for nodes of this release and later ones: upgrade the node first"));
+        return Err(failed(url, "this node's release does not support external CAs: upgrade the node first"));
     }
     let Request { node, role, cluster, public_key, .. } = wanted;
     let subject = [node.to_string(), format!("orca-{role}"), cluster.to_string()];
@@ -92,23 +92,25 @@ pub async fn issue(
 /// a manager.
 fn check(ca: &str, chain: &str, whose: (NodeId, NodeRole, ClusterId), key: &[u8]) -> Result<Timestamp, String> {
     let (node, role, cluster) = whose;
-    let own = certificate(chain).map_err(|error| format!("it has answered with no certificate: {error}"))?;
-    let shown = peer(&own).ok_or("its certificate names no node: does it take over the hosts that are asked for?")?;
+    let own = certificate(chain).map_err(|error| format!("the response contains no valid certificate: {error}"))?;
+    let shown = peer(&own)
+        .ok_or("the issued certificate does not identify a node: does the server copy the requested hosts into it?")?;
     if shown.key != key {
-        return Err("its certificate is for another key".into());
+        return Err("the issued certificate is for another key".into());
     }
     let wanted = names(node, role, cluster);
     let found = names_of(&own);
     if found != wanted || common_name(&own).is_some_and(|name| name != node.to_string()) {
-        return Err(format!("its certificate is for {}, and not for {}", found.join(", "), wanted.join(", ")));
+        return Err(format!("the issued certificate is for {}, and not for {}", found.join(", "), wanted.join(", ")));
     }
-    certifies(ca, chain, &wanted[0]).map_err(|error| format!("its certificate is of no use to a node: {error}"))?;
-    ends_at(&own).ok_or_else(|| "it cannot be told when its certificate ends".into())
+    certifies(ca, chain, &wanted[0])
+        .map_err(|error| format!("the issued certificate is not valid for a node: {error}"))?;
+    ends_at(&own).ok_or_else(|| "cannot read the expiry time of the issued certificate".into())
 }
 
 async fn ask(signers: &Signers, order: Order) -> Result<String, Error> {
     let url = order.url.clone();
-    let signer = signers.as_ref().ok_or_else(|| failed(&url, "this manager asks nobody"))?;
+    let signer = signers.as_ref().ok_or_else(|| failed(&url, "this manager has no client for external CAs"))?;
     signer.sign(order).await.map_err(|reason| failed(&url, reason))
 }
 
@@ -143,7 +145,7 @@ pub async fn next(
     tried.map_err(|error| match is_elsewhere && url.is_empty() {
         true => failed(
             &identity.signer,
-            format!("it has not signed for a CA: it needs the profile {CA_PROFILE:?} ({error})"),
+            format!("the server did not issue a CA certificate: it needs the profile {CA_PROFILE:?} ({error})"),
         ),
         false => wrong(error),
     })?;
@@ -176,8 +178,7 @@ fn outside(identity: &ClusterIdentity, url: &str, other: &str) -> Result<NextAut
         // The CA is unchanged, so it needs no cross-signed certificate.
         (identity.ca.clone(), String::new())
     } else {
-        let reason = "its key is not in the cluster, and so it cannot vouch for another external one: have one of the cluster's own take over \
-                      in between, with `orca swarm ca --rotate`";
+        let reason = "cannot cross-sign another external CA, because the current CA's key is not in the cluster: rotate to a built-in CA first with `orca swarm ca --rotate`";
         return Err(failed(&identity.signer, reason));
     };
     Ok(NextAuthority { ca, ca_key: SecretData::default(), cross, signer: url.to_owned() })
@@ -268,12 +269,12 @@ mod tests {
         let other = ca::new_identity(cluster, now).unwrap();
         let at = (at.0, other.ca.as_str());
         let error = super::next(&server(|_| ()), &identity, at, (node, cluster), now).await.unwrap_err();
-        assert!(error.to_string().contains("of no use to a node"), "{error}");
+        assert!(error.to_string().contains("not valid for a node"), "{error}");
         // An external CA cannot cross-sign another external CA, and cross-signs a built-in CA only through its server.
         let moved = ClusterIdentity { ca: outside.ca.clone(), signer: at.0.into(), next: None, ..identity };
         let refused =
             async |at| super::next(&server(|_| ()), &moved, at, (node, cluster), now).await.unwrap_err().to_string();
-        assert!(refused(at).await.contains("cannot vouch"));
+        assert!(refused(at).await.contains("cannot cross-sign"));
         assert!(refused(("", "")).await.contains("needs the profile \"CA\""));
         let same = super::next(&server(|_| ()), &moved, ("https://new/sign", ""), (node, cluster), now).await.unwrap();
         assert_eq!((same.ca, same.signer.as_str()), (outside.ca.clone(), "https://new/sign"));

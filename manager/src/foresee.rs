@@ -362,7 +362,7 @@ mod tests {
         let web = world.task("web");
         world.end(&web, TaskState::Failed, 1);
         let start = Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids: IdSource::new(5) };
-        assert_eq!(told(&world, start), ["shop-web-1 Started"], "its container is there");
+        assert_eq!(told(&world, start), ["shop-web-1 Started"], "the existing container is reused");
         let steps = told(&world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
         let expected = ["shop-db-1 Stopped", "shop-db-1 Removed", "shop-web-1 Removed", "shop_default Removed"];
         assert!(expected.iter().all(|step| at(&steps, step) < 4) && steps.len() == 4, "{steps:?}");
@@ -375,7 +375,7 @@ mod tests {
                 &mut IdSource::new(1)
             )
             .is_err(),
-            "what is refused is refused"
+            "an invalid command also fails in a dry run"
         );
     }
 }

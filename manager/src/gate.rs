@@ -44,7 +44,7 @@ const NUMBER: HeaderName = HeaderName::from_static("orca-request");
 const ON_BEHALF: HeaderName = HeaderName::from_static("orca-on-behalf-of");
 const NOBODY: &str = "-";
 /// The error message for nodes that call a demoted manager.
-const DEMOTED: &str = "the manager that was asked is none any more: try another one";
+const DEMOTED: &str = "this node is no longer a manager: try another manager";
 
 /// How long a request waits for a leader to be elected.
 const ELECTION: Duration = Duration::from_secs(10);
@@ -141,13 +141,15 @@ impl Gate {
             // The forwarding manager may not know yet that it was demoted. The original caller is not at fault, so
             // return a retryable error.
             Some(_) if direct.role() == Some(NodeRole::Manager) => return Err(Status::unavailable(DEMOTED)),
-            Some(_) => return Err(Status::permission_denied("only managers ask on behalf of others")),
+            Some(_) => {
+                return Err(Status::permission_denied("only managers can forward requests on behalf of other callers"));
+            }
         };
         heed(&mut request, matches!(asks, Caller::Node { role: NodeRole::Manager, .. }));
         if let Some(node) = request.headers().get(reach::NODE) {
             access::check_reach(&path, caller).map_err(Status::permission_denied)?;
             let node = node.to_str().ok().and_then(|node| node.parse().ok());
-            let node = node.ok_or_else(|| Status::invalid_argument("the node that is meant is no id of a node"))?;
+            let node = node.ok_or_else(|| Status::invalid_argument("invalid target node ID"))?;
             return match self.leader(&origin).await? {
                 None => {
                     let answer = self.shared.reach.call(node, request).await?;
@@ -235,7 +237,7 @@ impl Gate {
         let body = Limited::new(body, longest).collect().await;
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| match error.is::<LengthLimitError>() {
             true => Status::resource_exhausted(format!("the request is larger than the limit of {longest} bytes")),
-            false => Status::cancelled(format!("the request broke off: {error}")),
+            false => Status::cancelled(format!("failed to read the request body: {error}")),
         };
         let body = body.map_err(failed)?.to_bytes();
         if parts.uri.path() == access::IMPORT {
@@ -258,7 +260,7 @@ impl Gate {
                     Ok(answer) => return Ok(answer),
                     Err(lost) => lost,
                 },
-                _ = leadership.wait_for(other) => Lost::new(leader.as_deref(), "another one leads".into()),
+                _ = leadership.wait_for(other) => Lost::new(leader.as_deref(), "the leader changed".into()),
             };
             self.forget();
             if Instant::now() > deadline {
@@ -293,7 +295,8 @@ impl Gate {
             Origin::Network(None) => Ok(Caller::Stranger),
             Origin::Network(Some(certificate)) => {
                 let peer = peer(certificate);
-                let peer = peer.ok_or_else(|| Status::unauthenticated("the certificate names no node of a cluster"))?;
+                let peer =
+                    peer.ok_or_else(|| Status::unauthenticated("the certificate does not identify a cluster node"))?;
                 let Shared { store, contact, .. } = &*self.shared;
                 if access::is_the_leaders(path) && store.snapshot().cluster.is_none() {
                     return Err(Status::unavailable("this manager is not up to date yet: try another one"));
@@ -308,8 +311,7 @@ impl Gate {
     async fn leader(&self, origin: &Origin) -> Result<Option<String>, Status> {
         let leader = tokio::time::timeout(ELECTION, self.find_leader()).await.unwrap_or_else(|_| {
             Err(Status::unavailable(
-                "the managers have no leader: more than half of them must run and reach each other (their daemons' logs \
-                 tell)",
+                "the cluster has no leader: more than half of the managers must be running and able to reach each other (check their daemon logs)",
             ))
         })?;
         let store = &self.shared.store;
@@ -383,7 +385,7 @@ impl Gate {
     async fn connect(&self, leader: &str) -> Result<Channel, Status> {
         let tls = self.shared.tls.borrow().clone();
         let tls = tls.ok_or_else(|| Status::unavailable("this manager has no certificate yet"))?;
-        let address = leader.parse().map_err(|_| Status::internal(format!("{leader:?} is no address of a manager")))?;
+        let address = leader.parse().map_err(|_| Status::internal(format!("invalid manager address {leader:?}")))?;
         let channel = api::remote::connect_manager(address, tls, CONNECT).await;
         channel.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -403,7 +405,9 @@ impl Lost {
     fn into_status(self) -> Status {
         Status::unavailable(match self {
             Self { leader: Some(leader), reason } => {
-                format!("the manager that leads ({leader}) does not answer: {reason}; look before trying again")
+                format!(
+                    "the leader ({leader}) did not respond: {reason}; check whether the change was applied before retrying"
+                )
             }
             Self { leader: None, reason } => reason,
         })
@@ -453,7 +457,7 @@ pub fn is_passed_on(headers: &HeaderMap) -> bool {
 
 fn on_behalf(headers: &mut HeaderMap) -> Result<Option<Origin>, Status> {
     let Some(value) = headers.remove(ON_BEHALF) else { return Ok(None) };
-    let bad = || Status::invalid_argument("the certificate that is asked for cannot be read");
+    let bad = || Status::invalid_argument("cannot parse the forwarded client certificate");
     let text = value.to_str().map_err(|_| bad())?;
     if text == NOBODY {
         return Ok(Some(Origin::Network(None)));

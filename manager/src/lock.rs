@@ -68,11 +68,11 @@ async fn run(store: Arc<Store>, key: watch::Sender<Option<KeptKey>>) {
         let before = key.borrow().clone();
         if let Some(next) = wanted(&store.snapshot()).filter(|next| *next != before) {
             if let Err(error) = lock(&store, next.clone()).await {
-                tracing::error!(%error, "this manager's state could not be locked as the cluster wants; trying again");
+                tracing::error!(%error, "failed to apply the cluster's autolock setting, will retry");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
-            tracing::info!(locked = next.is_some(), "the key of this manager's state was written anew");
+            tracing::info!(locked = next.is_some(), "rewrote the raft key file");
             key.send_replace(next);
         }
         if changes.changed().await.is_err() {

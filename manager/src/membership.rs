@@ -91,15 +91,14 @@ impl MembershipApi {
         self.demote(node).await?;
         if let Err(Error::Needed { silent, .. }) = spared {
             return Err(Status::failed_precondition(format!(
-                "too few managers are left to decide anything until these answer: {}. If they do not come back, run `orca swarm init \
-                 --force-new-cluster` on one that is left",
+                "the remaining managers have no quorum until these respond: {}. If they do not come back, run `orca swarm init --force-new-cluster` on a remaining manager",
                 silent.join(", ")
             )));
         }
         let mut changes = self.store.watch();
         let is_out = |state: &State| state.nodes.get(&node).is_none_or(|node| node.manager.is_none());
         let out = async { while !is_out(&self.store.snapshot()) && changes.changed().await.is_ok() {} };
-        let late = |_| Status::failed_precondition("the other managers cannot do without this one yet");
+        let late = |_| Status::failed_precondition("this manager has not been removed from the raft group yet");
         tokio::time::timeout(RESIGN, out).await.map_err(late)
     }
 
@@ -125,11 +124,11 @@ impl Membership for MembershipApi {
 
     async fn enlist(&self, request: Request<EnlistRequest>) -> Result<Response<EnlistReply>, Status> {
         let Caller::Node { node, role: NodeRole::Manager } = caller(&request) else {
-            return Err(Status::permission_denied("only a manager enlists, for itself"));
+            return Err(Status::permission_denied("only a manager can join the raft group, and only for itself"));
         };
         let EnlistRequest { raft, address } = request.into_inner();
         if address.parse::<std::net::SocketAddr>().is_err() {
-            return Err(Status::invalid_argument(format!("{address:?} is no address and port to listen on")));
+            return Err(Status::invalid_argument(format!("invalid listen address {address:?}: expected IP:PORT")));
         }
         self.change(Command::SetManager { node, manager: Some(ManagerMember { raft, address }) }).await?;
         Ok(Response::new(EnlistReply {}))
@@ -137,7 +136,7 @@ impl Membership for MembershipApi {
 
     async fn import(&self, request: Request<ImportRequest>) -> Result<Response<ImportReply>, Status> {
         let Caller::Node { node, .. } = caller(&request) else {
-            return Err(Status::permission_denied("only a node brings projects, and those are its own"));
+            return Err(Status::permission_denied("only a cluster node can import projects, and only its own"));
         };
         self.import_projects(node, request.into_inner()).await?;
         Ok(Response::new(ImportReply {}))
@@ -145,7 +144,7 @@ impl Membership for MembershipApi {
 
     async fn depart(&self, request: Request<DepartRequest>) -> Result<Response<DepartReply>, Status> {
         let Caller::Node { node, .. } = caller(&request) else {
-            return Err(Status::permission_denied("only a node leaves, for itself"));
+            return Err(Status::permission_denied("only a cluster node can leave, and only for itself"));
         };
         let projects = if request.into_inner().keeps_projects { self.projects_of(node) } else { String::new() };
         if !projects.is_empty() {

@@ -42,13 +42,16 @@ impl Proposals {
 
     fn metrics(&self) -> [Metric; 3] {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let planned = Metric::gauge("orca_last_plan_time_seconds", "When it last planned as the leader, since 1970.");
+        let planned = Metric::gauge(
+            "orca_last_plan_time_seconds",
+            "Unix time of this manager's last reconciliation as the leader.",
+        );
         let planned_at = Timestamp(self.planned_at.load(Ordering::Relaxed));
         let results = [("applied", &self.applied), ("refused", &self.refused), ("failed", &self.failed)];
         [
-            Metric::counter("orca_proposals_total", "Changes that this manager proposed, by what came of them.")
+            Metric::counter("orca_proposals_total", "Changes proposed by this manager, by result.")
                 .of_each("result", results.map(|(result, counter)| (result.to_owned(), read(counter)))),
-            Metric::counter("orca_proposal_seconds_total", "How long those took that were applied or refused.")
+            Metric::counter("orca_proposal_seconds_total", "Total duration of applied and refused proposals.")
                 .of(Duration::from_micros(read(&self.time)).as_secs_f64()),
             planned.of(planned_at.since(Timestamp::NEVER).as_secs_f64()),
         ]
@@ -87,18 +90,22 @@ pub fn metrics(store: &Store) -> Vec<Metric> {
 fn of_raft(view: &RaftView) -> Vec<Metric> {
     let members = [("voter", view.voters), ("learner", view.learners)];
     let mut metrics = vec![
-        Metric::gauge("orca_raft_leader", "Whether this manager leads.").of(view.leads),
-        Metric::gauge("orca_raft_has_leader", "Whether it knows of a leader, or is it.").of(view.has_leader),
-        Metric::gauge("orca_raft_term", "Its term.").of(view.term),
-        Metric::gauge("orca_raft_last_index", "The last entry of its log.").of(view.last),
-        Metric::gauge("orca_raft_applied_index", "The last entry in its state.").of(view.applied),
-        Metric::gauge("orca_raft_snapshot_index", "The last entry in its raft snapshot.").of(view.snapshot),
-        Metric::gauge("orca_raft_members", "Members of the group, by whether they vote.")
+        Metric::gauge("orca_raft_leader", "Whether this manager is the Raft leader.").of(view.leads),
+        Metric::gauge("orca_raft_has_leader", "Whether this manager knows of a Raft leader, including itself.")
+            .of(view.has_leader),
+        Metric::gauge("orca_raft_term", "Current Raft term.").of(view.term),
+        Metric::gauge("orca_raft_last_index", "Index of the last Raft log entry.").of(view.last),
+        Metric::gauge("orca_raft_applied_index", "Index of the last Raft log entry applied to the state.")
+            .of(view.applied),
+        Metric::gauge("orca_raft_snapshot_index", "Index of the last entry in the Raft snapshot.").of(view.snapshot),
+        Metric::gauge("orca_raft_members", "Raft members, by kind (voter or learner).")
             .of_each("kind", members.map(|(kind, count)| (kind.to_owned(), count))),
     ];
     if view.leads {
-        let silent =
-            Metric::gauge("orca_raft_unreachable_members", "Members not heard of lately; only the leader knows.");
+        let silent = Metric::gauge(
+            "orca_raft_unreachable_members",
+            "Raft members that have not responded recently. Only the leader reports this.",
+        );
         metrics.push(silent.of(view.unreachable));
     }
     metrics
@@ -131,14 +138,14 @@ fn of_state(state: &State) -> Vec<Metric> {
         Metric::gauge("orca_nodes", "Nodes by state.")
             .of_each("state", NODE_STATES.map(|(wanted, name)| (name.to_owned(), nodes(wanted)))),
         tasks(state),
-        Metric::gauge("orca_pending_tasks", "Tasks that wait for a node; `orca why` says for what.").of(state
+        Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.").of(state
             .tasks
             .values()
             .filter(|task| waits(task))
             .count()),
         updates(state),
-        of_services("orca_service_wanted_tasks", "Tasks that are to run, by service.", state, is_wanted),
-        of_services("orca_service_running_tasks", "Tasks that are to run and do, by service.", state, |task| {
+        of_services("orca_service_wanted_tasks", "Tasks that should be running, by service.", state, is_wanted),
+        of_services("orca_service_running_tasks", "Tasks that should be running and are, by service.", state, |task| {
             is_wanted(task) && task.status.state == TaskState::Running
         }),
     ]
@@ -169,7 +176,7 @@ fn tasks(state: &State) -> Metric {
     // `Remove` is only a desired state, never an observed one.
     let states = TaskState::ALL.into_iter().filter(|state| *state != TaskState::Remove);
     let each = states.map(|of| (of.to_string(), count(of)));
-    Metric::gauge("orca_tasks", "Tasks by state, those of the history among them.").of_each("state", each)
+    Metric::gauge("orca_tasks", "Tasks by state, including the task history.").of_each("state", each)
 }
 
 fn of_services(name: &'static str, help: &'static str, state: &State, counts: impl Fn(&Task) -> bool) -> Metric {

@@ -95,7 +95,7 @@ impl World {
         self.now = Timestamp(self.now.0 + 1);
         let before = self.state.clone();
         let result = apply(&mut self.state, &Entry::new(self.now, commands.into_iter().collect()));
-        assert!(result.is_ok() || before == self.state, "a refused entry has changed the state");
+        assert!(result.is_ok() || before == self.state, "a rejected entry changed the state");
         invariants::check(&self.state).unwrap();
         result
     }
@@ -145,7 +145,7 @@ impl World {
             }
             self.agenda.tell_time(self.now, Duration::from_nanos((self.now.0 - self.set_by).unsigned_abs()));
             let outcome = self.agenda.plan(&self.state, self.now, &mut self.ids);
-            assert_eq!(outcome.refused, None, "a core decides what the state refuses");
+            assert_eq!(outcome.refused, None, "a reconciler planned a command that the state rejects");
             let is_done = outcome.plan.commands.is_empty() && !given_up;
             if !outcome.plan.commands.is_empty() {
                 self.take(outcome.plan.commands);
@@ -154,11 +154,11 @@ impl World {
                 let mut anew = self.agenda.clone();
                 anew.start_over();
                 let forgotten = anew.plan(&self.state, self.now, &mut self.ids).plan.commands;
-                assert_eq!(forgotten, [], "a plan for what has changed forgets something");
+                assert_eq!(forgotten, [], "the incremental plan missed a change");
                 return;
             }
         }
-        panic!("the cores do not come to rest");
+        panic!("the reconcilers did not converge");
     }
 
     /// Returns the liveness state of a leader that has received no heartbeats.
@@ -196,7 +196,7 @@ impl World {
                 return;
             }
         }
-        panic!("deadlines have no end");
+        panic!("new deadlines keep appearing");
     }
 
     /// Updates the spec of the service with this key.
@@ -279,7 +279,7 @@ impl World {
                 return;
             }
         }
-        panic!("cores and agents do not come to rest");
+        panic!("the reconcilers and agents did not converge");
     }
 }
 

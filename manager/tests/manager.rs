@@ -374,7 +374,7 @@ async fn an_agent_that_reads_nothing_holds_nobody_up_and_gets_the_newest() {
             break;
         }
     }
-    assert!(agent.sequence < u64::from(CHANGES), "{} differences for {CHANGES} changes", agent.sequence);
+    assert!(agent.sequence < u64::from(CHANGES), "{} assignment diffs for {CHANGES} changes", agent.sequence);
     house.close().await;
 }
 
@@ -435,7 +435,7 @@ async fn a_node_is_called_for_one_connection() {
     let opened = carry(&house.channel, ticket.clone()).await.unwrap();
     assert_eq!(carry(&house.channel, ticket).await.unwrap_err().code(), Code::NotFound);
     drop(opened);
-    assert!(asked.await.unwrap().is_err(), "nobody has answered");
+    assert!(asked.await.unwrap().is_err(), "the call must fail when the tunnel closes without a response");
     house.close().await;
 }
 
@@ -505,6 +505,8 @@ async fn a_node_that_is_known_has_its_session_while_the_disk_is_full() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), is_written).await.expect("the same session has it written");
+    tokio::time::timeout(Duration::from_secs(30), is_written)
+        .await
+        .expect("the same session should store the description once there is space");
     house.close().await;
 }

@@ -15,7 +15,7 @@ pub struct IpSubnet {
 
 /// The error returned for a malformed subnet, or a prefix that is too long for the address family.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a subnet: expected ADDRESS/PREFIX such as 10.4.0.0/24")]
+#[error("invalid subnet {0:?}: expected ADDRESS/PREFIX, such as 10.4.0.0/24")]
 pub struct ParseSubnetError(String);
 
 const fn width(address: IpAddr) -> u8 {
@@ -143,7 +143,7 @@ pub struct MacAddress([u8; 6]);
 
 /// The error returned for a string that is not a unicast MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a link address of one device: expected six hexadecimal bytes such as 02:42:0a:04:00:07")]
+#[error("invalid MAC address {0:?}: expected a unicast address of six hexadecimal bytes, such as 02:42:0a:04:00:07")]
 pub struct ParseMacError(String);
 
 impl MacAddress {

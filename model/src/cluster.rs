@@ -33,7 +33,7 @@ pub enum Availability {
 
 /// The error returned for a string that matches no variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not {expected}")]
+#[error("invalid value {text:?}: expected {expected}")]
 pub struct ParseWordError {
     pub(crate) text: String,
     pub(crate) expected: &'static str,

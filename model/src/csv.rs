@@ -17,12 +17,12 @@ pub fn fields(line: &str) -> Result<Vec<String>, String> {
             }
             '"' if quoted => quoted = false,
             '"' if field.is_empty() => quoted = true,
-            '"' => return Err("a quote must be the first of its field".into()),
+            '"' => return Err("a quote is only allowed at the start of a field".into()),
             ',' if !quoted => fields.push(String::new()),
             other => field.push(other),
         }
     }
-    if quoted { Err("a quote is not closed".into()) } else { Ok(fields) }
+    if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
 }
 
 #[cfg(test)]

@@ -30,7 +30,11 @@ impl EndpointOptions {
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         match key {
             NAME if is_device(value) => self.interface_name = Some(value.to_owned()),
-            NAME => return Err(format!("{value:?} is no device name: 1 to 15 letters, digits, '-', '_' or '.'")),
+            NAME => {
+                return Err(format!(
+                    "invalid interface name {value:?}: expected 1 to 15 letters, digits, '-', '_' or '.'"
+                ));
+            }
             SYSCTLS => {
                 for setting in value.split(',') {
                     let (key, value) =
@@ -70,11 +74,11 @@ pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), String> {
     };
     if !fits {
         return Err(format!(
-            "{key:?} is no parameter of a device: expected net.ipv4.conf.IFNAME.NAME, or ipv6, mpls, neigh"
+            "invalid interface sysctl {key:?}: expected net.{{ipv4,ipv6,mpls}}.{{conf,neigh}}.IFNAME.NAME"
         ));
     }
     let is_value = !value.is_empty() && value.bytes().all(|b| b.is_ascii_graphic());
-    if is_value { Ok(()) } else { Err(format!("{value:?} is no value of {key}")) }
+    if is_value { Ok(()) } else { Err(format!("invalid value {value:?} for {key}")) }
 }
 
 /// Returns the path of a per-interface sysctl relative to `/proc/sys`. The interface name may contain dots.
@@ -93,8 +97,8 @@ pub fn check_link_local(address: IpAddr) -> Result<(), String> {
         IpAddr::V6(six) => (six.is_unicast_link_local(), six.segments() == [0xfe80, 0, 0, 0, 0, 0, 0, 1]),
     };
     match (fits, next_hop) {
-        (false, _) => Err(format!("{address} is not link-local: those are in 169.254.0.0/16 and fe80::/64")),
-        (true, true) => Err(format!("{address} is the way out of containers")),
+        (false, _) => Err(format!("{address} is not link-local: expected an address in 169.254.0.0/16 or fe80::/64")),
+        (true, true) => Err(format!("{address} is reserved for the default gateway of containers")),
         (true, false) => Ok(()),
     }
 }

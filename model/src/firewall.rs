@@ -122,7 +122,7 @@ mod tests {
         assert!(admits(&firewall, "198.51.100.7", DB));
         firewall.set(clients("10.0.0.0/8", Some(DB)), Some(Access::Allow));
         assert!(admits(&firewall, "10.1.2.3", DB) && !admits(&firewall, "198.51.100.7", DB));
-        assert!(!admits(&firewall, "2001:db8::1", DB), "no other family comes in by the way");
+        assert!(!admits(&firewall, "2001:db8::1", DB), "an IPv4 allowlist also blocks IPv6 clients");
         assert!(admits(&firewall, "198.51.100.7", WEB), "other ports stay open");
         // The longest prefix wins, regardless of insertion order.
         firewall.set(clients("10.1.0.0/16", Some(DB)), Some(Access::Deny));

@@ -11,7 +11,7 @@ pub const OBJECT_ID_LEN: usize = 25;
 
 /// The error returned for a malformed object or container id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not {kind} id: {expected}")]
+#[error("{text:?} is not {kind} id: expected {expected}")]
 pub struct ParseIdError {
     kind: &'static str,
     text: String,

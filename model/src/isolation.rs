@@ -236,7 +236,7 @@ impl SecurityOptions {
             ("no-new-privileges", "false") => self.no_new_privileges = false,
             ("seccomp", "unconfined") => self.seccomp = SeccompProfile::Unconfined,
             ("seccomp", "builtin" | "default") => self.seccomp = SeccompProfile::Default,
-            ("seccomp", "") => return Err("name a profile file, builtin or unconfined".into()),
+            ("seccomp", "") => return Err("expected a profile file, builtin or unconfined".into()),
             ("seccomp", path) => self.seccomp = SeccompProfile::Custom(read(path)?),
             ("systempaths", "unconfined") => self.systempaths_unconfined = true,
             ("apparmor", profile) if !profile.is_empty() => self.apparmor = Some(profile.to_owned()),
@@ -247,11 +247,11 @@ impl SecurityOptions {
                 }
                 _ => {
                     let reason =
-                        "expected label=disable, or label=user:, role:, type:, filetype: or level: and a value";
+                        "expected label=disable, or label=KEY:VALUE where KEY is user, role, type, filetype or level";
                     return Err(reason.into());
                 }
             },
-            ("credentialspec", _) => return Err("credential specs are Windows'".into()),
+            ("credentialspec", _) => return Err("credential specs are only supported on Windows".into()),
             ("writable-cgroups", "true") => self.writable_cgroups = true,
             ("writable-cgroups", "false") => self.writable_cgroups = false,
             _ => {

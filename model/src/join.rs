@@ -31,18 +31,18 @@ pub struct JoinToken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The string does not have the format of a join token.
-    #[error(
-        "it is no join token: one begins with ORCATKN-1-, as `orca swarm join-token worker` on a manager prints it"
-    )]
+    #[error("expected a token that starts with ORCATKN-1-; run `orca swarm join-token worker` on a manager to get one")]
     Form,
     /// The string is a Docker Swarm join token.
-    #[error("it is a token of Docker Swarm; `orca swarm join-token worker` on a manager of the cluster prints Orca's")]
+    #[error("this is a Docker Swarm token; run `orca swarm join-token worker` on a manager to get an Orca token")]
     Docker,
     /// The token was created by a newer release.
-    #[error("it is of a version that this release does not know; upgrade this node first")]
+    #[error("this release does not support the token's version; upgrade this node first")]
     Version,
     /// The token is truncated or has extra characters.
-    #[error("it has {found} characters instead of {expected}: it was cut off or damaged on its way; copy it whole")]
+    #[error(
+        "expected {expected} characters but found {found}; the token is truncated or corrupted, so copy it again in full"
+    )]
     Length {
         /// The actual length in characters.
         found: usize,
@@ -50,7 +50,7 @@ pub enum TokenError {
         expected: usize,
     },
     /// The token contains invalid characters.
-    #[error("it holds characters that no join token has: it was damaged on its way; copy it again")]
+    #[error("the token contains invalid characters; copy it again")]
     Digits,
 }
 
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(error("SWMTKN-1-a-b"), TokenError::Docker);
         assert_eq!(error("ORCATKN-2-a-b"), TokenError::Version);
         assert_eq!(error(&text.replace("11", "1!")), TokenError::Digits);
-        assert_eq!(error(&text.replace('0', "z")), TokenError::Digits, "too large a number");
-        assert!(error(&text[..60]).to_string().contains("cut off"));
+        assert_eq!(error(&text.replace('0', "z")), TokenError::Digits, "the digest overflows");
+        assert!(error(&text[..60]).to_string().contains("truncated"));
     }
 }

@@ -19,13 +19,17 @@ pub struct KeptKey([u8; KEPT_KEY_LEN]);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeptKeyError {
     /// The string does not have the format of a key.
-    #[error("it is no key: one begins with ORCAKEY-1-, as `orca swarm unlock-key` and `orca swarm backup` print it")]
+    #[error(
+        "expected a key that starts with ORCAKEY-1-, as printed by `orca swarm unlock-key` and `orca swarm backup`"
+    )]
     Form,
     /// The string is a Docker Swarm unlock key.
-    #[error("it is a key of Docker Swarm; `orca swarm unlock-key` on a manager that is not locked prints Orca's")]
+    #[error("this is a Docker Swarm key; run `orca swarm unlock-key` on an unlocked manager to get the Orca key")]
     Docker,
     /// The key is truncated or has extra characters.
-    #[error("it has {found} characters instead of {expected}: it was cut off or damaged on its way; copy it whole")]
+    #[error(
+        "expected {expected} characters but found {found}; the key is truncated or corrupted, so copy it again in full"
+    )]
     Length {
         /// The actual length in characters.
         found: usize,
@@ -33,7 +37,7 @@ pub enum KeptKeyError {
         expected: usize,
     },
     /// The key contains invalid characters or overflows 256 bits.
-    #[error("it is damaged: no key has these characters; copy it again")]
+    #[error("the key contains invalid characters; copy it again")]
     Digits,
 }
 
@@ -51,7 +55,7 @@ impl KeptKey {
 
 impl fmt::Debug for KeptKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeptKey")
+        f.write_str("UnlockKey")
     }
 }
 
@@ -98,7 +102,7 @@ mod tests {
         for bytes in [[0; KEPT_KEY_LEN], [255; KEPT_KEY_LEN], [7; KEPT_KEY_LEN]] {
             let key = KeptKey::new(bytes);
             assert_eq!(format!(" {key}\n").parse(), Ok(key.clone()));
-            assert_eq!(format!("{key:?}"), "KeptKey");
+            assert_eq!(format!("{key:?}"), "UnlockKey");
         }
         let text = KeptKey::new([7; KEPT_KEY_LEN]).to_string();
         let parse = |text: &str| text.parse::<KeptKey>().unwrap_err();

@@ -137,11 +137,11 @@ impl LinkOptions {
         }
         match &parsed.link {
             link if link.parent() == Some("") => {
-                let reason = "this driver needs the device of the host that containers are to be on: parent=eth0";
+                let reason = "this driver requires a parent interface on the host, such as parent=eth0";
                 Err(LinkOptionError { key: PARENT.into(), value: String::new(), reason })
             }
             Link::Bridge { .. } if parsed.apart => {
-                let reason = "containers on a bridge device are on one link: leave orca.link=l2 out";
+                let reason = "containers on a Linux bridge cannot be isolated from each other; remove orca.link=l2";
                 Err(LinkOptionError { key: ICC.into(), value: "false".into(), reason })
             }
             _ => Ok(parsed),
@@ -153,7 +153,7 @@ impl LinkOptions {
         if let Link::Macvlan { parent, mode } = &mut self.link {
             match key {
                 PARENT if is_device(value) => value.clone_into(parent),
-                PARENT => return Err("expected the name of a device"),
+                PARENT => return Err("expected an interface name"),
                 MACVLAN_MODE => {
                     *mode = match value {
                         "private" => MacvlanMode::Private,
@@ -163,15 +163,15 @@ impl LinkOptions {
                         _ => return Err("expected bridge, private, vepa or passthru"),
                     }
                 }
-                MTU => return Err("macvlan devices have the parent's"),
-                _ => return Err("driver macvlan has options parent and macvlan_mode"),
+                MTU => return Err("macvlan interfaces inherit the MTU of their parent"),
+                _ => return Err("the macvlan driver supports only the options parent and macvlan_mode"),
             }
             return Ok(());
         }
         if let Link::Ipvlan { parent, mode, flag } = &mut self.link {
             match (key, value) {
                 (PARENT, _) if is_device(value) => value.clone_into(parent),
-                (PARENT, _) => return Err("expected the name of a device"),
+                (PARENT, _) => return Err("expected an interface name"),
                 (IPVLAN_MODE, "l2") => *mode = IpvlanMode::L2,
                 (IPVLAN_MODE, "l3") => *mode = IpvlanMode::L3,
                 (IPVLAN_MODE, "l3s") => *mode = IpvlanMode::L3s,
@@ -180,8 +180,8 @@ impl LinkOptions {
                 (IPVLAN_FLAG, "private") => *flag = IpvlanFlag::Private,
                 (IPVLAN_FLAG, "vepa") => *flag = IpvlanFlag::Vepa,
                 (IPVLAN_FLAG, _) => return Err("expected bridge, private or vepa"),
-                (MTU, _) => return Err("ipvlan devices have the parent's"),
-                _ => return Err("driver ipvlan has options parent, ipvlan_mode and ipvlan_flag"),
+                (MTU, _) => return Err("ipvlan interfaces inherit the MTU of their parent"),
+                _ => return Err("the ipvlan driver supports only the options parent, ipvlan_mode and ipvlan_flag"),
             }
             return Ok(());
         }
@@ -198,7 +198,7 @@ impl LinkOptions {
             }
             LINK => match (value, &self.link) {
                 ("l2", Link::Routed) => self.link = Link::Bridge { name: None },
-                ("l3", Link::Bridge { .. }) => return Err("a network whose bridge device has a name is l2"),
+                ("l3", Link::Bridge { .. }) => return Err("a network with a named bridge interface must use l2"),
                 ("l2" | "l3", _) => {}
                 _ => return Err("expected l2 or l3"),
             },
@@ -206,8 +206,8 @@ impl LinkOptions {
             BRIDGE_NAME if is_device(value) => self.link = Link::Bridge { name: Some(value.to_owned()) },
             // Traffic between nodes is always encrypted. Docker also ignores the value of this option.
             ENCRYPTED => {}
-            BRIDGE_NAME => return Err("expected the name of a device: 1 to 15 letters, digits, '-', '_' or '.'"),
-            _ => return Err("no option of this name changes anything here"),
+            BRIDGE_NAME => return Err("expected an interface name of 1 to 15 letters, digits, '-', '_' or '.'"),
+            _ => return Err("this option has no effect in Orca"),
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ pub enum LogError {
     #[error("logging driver {0:?} is not supported: use json-file, local, journald, syslog or none")]
     Driver(String),
     /// The driver does not support the option.
-    #[error("logging option {option:?} is not one of {driver}'s")]
+    #[error("unknown logging option {option:?} for driver {driver}")]
     Option { driver: &'static str, option: String },
     /// The option's value is invalid.
     #[error("logging option {option}={value}: {reason}")]
@@ -176,15 +176,15 @@ impl LogOptions {
             Err(LogError::Value { option, value, reason: reason.into() })
         };
         if let (Some(size), None) = (set("max-buffer-size"), options.buffer) {
-            return refuse(size, "it needs mode=non-blocking");
+            return refuse(size, "requires mode=non-blocking");
         }
         let rotates = options.file.is_some_and(|file| file.max_size > 0);
         if let (Some(files), false) = (set("max-file").filter(|(_, value)| value != "1"), rotates) {
-            return refuse(files, "it needs max-size: without it no file is ever full");
+            return refuse(files, "requires max-size, because files are never rotated without it");
         }
         let keeps = options.file.is_some_and(|file| file.max_size > 0 && file.max_files > 1);
         if let (Some(compress), false) = (set("compress").filter(|(_, value)| boolean(value) == Some(true)), keeps) {
-            return refuse(compress, "it needs max-size, and max-file of 2 or more");
+            return refuse(compress, "requires max-size, and a max-file of at least 2");
         }
         if let Some((option, reason)) = options.syslog.contradiction() {
             return refuse(set(option).unwrap_or_default(), reason);
@@ -205,14 +205,14 @@ impl LogOptions {
             }
             let refuse =
                 |reason: &str| LogError::Value { option: option.clone(), value: value.clone(), reason: reason.into() };
-            let yes = || boolean(value).ok_or_else(|| refuse("give true or false"));
+            let yes = || boolean(value).ok_or_else(|| refuse("expected true or false"));
             match option.as_str() {
                 "max-size" | "cache-max-size" => {
-                    file.max_size = size(value).ok_or_else(|| refuse("give a size such as 10m"))?;
+                    file.max_size = size(value).ok_or_else(|| refuse("expected a size such as 10m"))?;
                 }
                 "max-file" | "cache-max-file" => {
                     let count = value.parse().ok().filter(|count| *count > 0);
-                    file.max_files = count.ok_or_else(|| refuse("give a number from 1"))?;
+                    file.max_files = count.ok_or_else(|| refuse("expected a positive number"))?;
                 }
                 "compress" | "cache-compress" => file.compress = yes()?,
                 "cache-disabled" => kept = !yes()?,
@@ -220,12 +220,12 @@ impl LogOptions {
                     non_blocking = match value.as_str() {
                         "blocking" => false,
                         "non-blocking" => true,
-                        _ => return Err(refuse("give blocking or non-blocking")),
+                        _ => return Err(refuse("expected blocking or non-blocking")),
                     };
                 }
                 "max-buffer-size" => {
                     let bytes = size(value).filter(|bytes| *bytes > 0);
-                    buffer = bytes.ok_or_else(|| refuse("give a size such as 4m"))?;
+                    buffer = bytes.ok_or_else(|| refuse("expected a size such as 4m"))?;
                 }
                 "tag" => options.tag = Some(value.clone()),
                 "labels" => options.labels = names(value),

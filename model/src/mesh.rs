@@ -17,7 +17,7 @@ pub struct MeshKey([u8; 32]);
 
 /// The error returned for an invalid WireGuard public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a key of the mesh: expected 64 hexadecimal digits")]
+#[error("invalid mesh key {0:?}: expected 64 hexadecimal digits")]
 pub struct ParseMeshKeyError(String);
 
 impl MeshKey {

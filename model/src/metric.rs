@@ -95,7 +95,7 @@ impl Measure for i32 {
 }
 
 impl Measure for u64 {
-    #[allow(clippy::cast_precision_loss, reason = "Prometheus has no other numbers")]
+    #[allow(clippy::cast_precision_loss, reason = "Prometheus values are always f64")]
     fn measure(self) -> f64 {
         self as f64
     }

@@ -98,7 +98,7 @@ impl Recursive {
             "disabled" => Ok(Self::Disabled),
             "writable" => Ok(Self::Writable),
             "readonly" => Ok(Self::Readonly),
-            _ => Err(format!("{word:?} is none of enabled, disabled, writable and readonly")),
+            _ => Err(format!("invalid value {word:?}: expected enabled, disabled, writable or readonly")),
         }
     }
 }

@@ -198,7 +198,7 @@ pub const MAX_PORTS: usize = 16_384;
 
 /// The error returned when the number of published ports exceeds [`MAX_PORTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{0} ports are too many: at most {MAX_PORTS} can be published; publish fewer, or use the host's network")]
+#[error("too many published ports ({0}): at most {MAX_PORTS} can be published; publish fewer, or use the host network")]
 pub struct TooManyPorts(pub usize);
 
 /// Checks that `count` does not exceed [`MAX_PORTS`].

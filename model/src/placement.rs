@@ -112,15 +112,14 @@ impl fmt::Display for Attribute {
 pub enum PlacementError {
     /// The node attribute is unknown.
     #[error(
-        "{0:?} is nothing that nodes are told apart by: expected node.id, node.hostname, node.role, node.platform.os, \
-         node.platform.arch, node.labels.KEY or engine.labels.KEY"
+        "unknown node attribute {0:?}: expected node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels.KEY or engine.labels.KEY"
     )]
     Attribute(String),
     /// The constraint has no comparison operator.
-    #[error("{0:?} is no constraint: expected one of == and !=, as in node.role==worker")]
+    #[error("invalid constraint {0:?}: expected one of == and !=, as in node.role==worker")]
     Operator(String),
     /// The constraint has no value.
-    #[error("{0:?} compares with nothing")]
+    #[error("invalid constraint {0:?}: missing value after the operator")]
     Value(String),
 }
 
@@ -270,7 +269,7 @@ mod tests {
         for (text, words) in [
             ("node.role", "expected one of == and !="),
             ("node.role=manager", "expected one of == and !="),
-            ("node.role==", "compares with nothing"),
+            ("node.role==", "missing value"),
             ("node.colour==red", "node.colour"),
             ("node.labels.==red", "node.labels"),
         ] {

@@ -104,7 +104,7 @@ pub enum UpdateState {
 
 words!(
     UpdateState,
-    "a state of an update",
+    "an update state",
     Updating = "updating",
     Paused = "paused",
     Completed = "completed",

@@ -99,17 +99,17 @@ impl ServiceSpec {
         let has_host_port = || self.ports.iter().any(|port| port.mode == PublishMode::Host && port.published.is_some());
         match self.mode {
             ServiceMode::Global | ServiceMode::GlobalJob => Some("it has a task on every node"),
-            ServiceMode::ReplicatedJob { .. } => Some("its tasks end by themselves"),
+            ServiceMode::ReplicatedJob { .. } => Some("it is a job"),
             _ if self.placement.node.is_some() || !self.rolls() => {
-                Some("it belongs to the node where it was brought up")
+                Some("it is pinned to the node where it was deployed")
             }
-            _ if self.container.mounts.iter().any(is_kept) => Some("its volumes stay on their nodes"),
-            _ if self.singleton => Some("its container would have to end first"),
+            _ if self.container.mounts.iter().any(is_kept) => Some("it uses node-local volumes"),
+            _ if self.singleton => Some("it is a singleton, so its container would have to stop first"),
             _ if self.container_name.is_some()
                 || self.network.attachments().iter().any(is_fixed)
                 || has_host_port() =>
             {
-                Some("its name, address or port is free only when the container before has ended")
+                Some("its container name, static address or host port is not free until the old container stops")
             }
             _ => None,
         }

@@ -80,7 +80,11 @@ mod tests {
         assert_eq!(Timestamp(-1).to_rfc3339(), "1969-12-31T23:59:59.999999999Z");
         assert_eq!(Timestamp::of_day(2000, 2, 29, 0), Timestamp(951_782_400_000_000_000));
         assert_eq!(Timestamp::of_day(2026, 11, 24, 45_600), Timestamp(1_795_524_000_000_000_000));
-        assert_eq!(Timestamp::of_day(9999, 12, 31, 0), Timestamp(i64::MAX), "no certificate ends later");
+        assert_eq!(
+            Timestamp::of_day(9999, 12, 31, 0),
+            Timestamp(i64::MAX),
+            "the latest certificate expiry date saturates"
+        );
     }
 
     #[test]

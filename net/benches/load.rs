@@ -75,7 +75,10 @@ impl Asker<'_> {
         loop {
             match self.socket.recv(&mut buffer) {
                 Ok(length) => {
-                    assert!(length > 12 && buffer[3] & 0x0f == 0 && buffer[7] > 0, "not an answer with an address");
+                    assert!(
+                        length > 12 && buffer[3] & 0x0f == 0 && buffer[7] > 0,
+                        "expected a DNS response with an address record"
+                    );
                     let number = usize::from(u16::from_be_bytes([buffer[0], buffer[1]]));
                     if let Some(asked) = self.asked[number].take() {
                         self.waiting -= 1;

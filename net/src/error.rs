@@ -10,14 +10,14 @@ use model::{IpSubnet, NetworkId};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A socket operation, or a related setup step, failed.
-    #[error("cannot use a netlink socket ({step}): {source}")]
+    #[error("cannot {step}: {source}")]
     Socket {
         /// The operation that failed, including its object, such as "open a netlink socket".
         step: &'static str,
         source: io::Error,
     },
     /// The kernel rejected a netlink request.
-    #[error("the kernel refused to {what}: {source}{detail}")]
+    #[error("cannot {what}: {source}{detail}")]
     Refused {
         /// A description of the request, such as "create bridge br0".
         what: String,
@@ -27,7 +27,7 @@ pub enum Error {
         detail: String,
     },
     /// A netlink response, or other data from the kernel, was truncated or malformed.
-    #[error("the kernel's answer about {what} is malformed")]
+    #[error("received malformed data for {what}")]
     Malformed {
         /// The object that was requested.
         what: &'static str,
@@ -53,14 +53,16 @@ pub enum Error {
     #[error("network device {name} does not exist")]
     NoDevice { name: String },
     /// The host already has a route to the same subnet that Orca did not create.
-    #[error("the host reaches {subnet} by device {device} already: that route is not Orca's, and stays")]
+    #[error(
+        "the host already has a route to {subnet} through interface {device}, and Orca does not replace routes that it did not create"
+    )]
     RouteTaken {
         subnet: IpSubnet,
         /// The interface of the existing route.
         device: String,
     },
     /// An address belongs to an IP family for which its network has no subnet.
-    #[error("{what} has address {address}, and its network no subnet of that family")]
+    #[error("{what} has address {address}, but its network has no subnet of that address family")]
     OtherFamily {
         /// A description of the owner of the address.
         what: String,
@@ -68,8 +70,7 @@ pub enum Error {
     },
     /// IPv6 is disabled on the host.
     #[error(
-        "this host has IPv6 off, which a network with an IPv6 subnet needs: set net.ipv6.conf.all.disable_ipv6 and \
-         net.ipv6.conf.default.disable_ipv6 to 0, or boot without ipv6.disable=1"
+        "IPv6 is disabled on this host, but a network with an IPv6 subnet requires it: set net.ipv6.conf.all.disable_ipv6 and net.ipv6.conf.default.disable_ipv6 to 0, or boot without ipv6.disable=1"
     )]
     NoIpv6,
     /// An address is not a usable address of its network's subnet.
@@ -105,7 +106,7 @@ pub enum Error {
         reason: String,
     },
     /// An interface name is invalid.
-    #[error("{name:?} is no interface name: expected 1 to 15 letters, digits, '-', '_' or '.'")]
+    #[error("invalid interface name {name:?}: expected 1 to 15 letters, digits, '-', '_' or '.'")]
     InterfaceName { name: String },
     /// A load balancer has more backends than its table has slots.
     #[error("{what} has {count} backends; at most {limit} are supported")]
@@ -116,7 +117,7 @@ pub enum Error {
         limit: usize,
     },
     /// A published port forwards to an address outside all networks of the plan.
-    #[error("{what} leads to {address}, which lies in no network of the plan")]
+    #[error("{what} forwards to {address}, which is not in any network of the plan")]
     BackendOutside {
         /// A description of the published port.
         what: String,
@@ -124,7 +125,7 @@ pub enum Error {
         address: IpAddr,
     },
     /// The published port is zero.
-    #[error("published port 0 is not a port: the plan must name the port that was chosen")]
+    #[error("invalid published port 0: the plan must contain the allocated port")]
     PortZero,
     /// netd could not be reached or started.
     #[error("cannot {step} netd at {}: {source}", path.display())]
@@ -136,7 +137,9 @@ pub enum Error {
         source: io::Error,
     },
     /// netd uses a different protocol version.
-    #[error("netd speaks protocol version {theirs}, this daemon {ours}: restart netd with `orca netd --takeover`")]
+    #[error(
+        "netd uses protocol version {theirs}, but this daemon uses version {ours}: restart netd with `orca netd --takeover`"
+    )]
     NetdVersion {
         /// The protocol version of the other process.
         theirs: u32,
@@ -148,7 +151,7 @@ pub enum Error {
     NetdMessage { reason: String },
     /// A published port is already in use.
     #[error(
-        "port {port}/{protocol} on {address} is already in use{owner}; choose another published port or stop its owner"
+        "port {port}/{protocol} on {address} is already in use{owner}; choose another published port or stop the process that uses it"
     )]
     PortInUse {
         port: u16,
@@ -160,8 +163,7 @@ pub enum Error {
     },
     /// netd has reached its limit of open files and cannot reserve another port.
     #[error(
-        "cannot reserve port {port}/{protocol}: `orca netd` has the {limit} files open that it may (one a port, two for TCP on all \
-         addresses): publish fewer ports, or raise the daemon's limit (LimitNOFILE of its unit)"
+        "cannot reserve port {port}/{protocol}: `orca netd` has reached its limit of {limit} open files (each port needs one, or two for TCP on all addresses): publish fewer ports, or raise LimitNOFILE in the daemon's systemd unit"
     )]
     TooManyPorts {
         port: u16,
@@ -179,7 +181,7 @@ pub enum Error {
         source: io::Error,
     },
     /// This node's WireGuard endpoint could not be set up.
-    #[error("cannot {step} the network between nodes: {source}")]
+    #[error("cannot {step} the WireGuard mesh: {source}")]
     Mesh {
         /// The operation that failed, such as "open a socket for".
         step: &'static str,
@@ -187,8 +189,7 @@ pub enum Error {
     },
     /// The UDP port of the WireGuard mesh could not be bound.
     #[error(
-        "cannot listen at UDP port {port} for the network between nodes ({source}): stop who has it, or choose another for the \
-         cluster with `orca swarm init --data-path-port`"
+        "cannot listen on UDP port {port} for the WireGuard mesh ({source}): stop the process that uses the port, or choose another port for the cluster with `orca swarm init --data-path-port`"
     )]
     MeshPort { port: u16, source: io::Error },
     /// A helper thread could not be started, or panicked.

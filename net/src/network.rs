@@ -188,7 +188,7 @@ impl Network {
         if has_six(plan)
             && let Err(error) = netlink::enable_forwarding(Family::V6)
         {
-            report.failures.push(ItemError { item: "IPv6 between containers and the outside".into(), error });
+            report.failures.push(ItemError { item: "IPv6 forwarding".into(), error });
         }
         let looked = self.loaded().as_ref().is_some_and(|loaded| loaded.current);
         // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
@@ -291,7 +291,7 @@ impl Network {
             self.attached().remove(&device);
             report.removed += 1;
             if let Err(error) = netlink::detach(&attachment.netns, &attachment.interface) {
-                let item = format!("device {} of container {}", attachment.interface, attachment.container.short());
+                let item = format!("interface {} of container {}", attachment.interface, attachment.container.short());
                 report.failures.push(ItemError { item, error });
             }
         }
@@ -307,7 +307,7 @@ impl Network {
                 self.host_filters.store(passage.filters && can_ask(), Ordering::Relaxed);
                 report.passage = Some(passage);
             }
-            Err(error) => report.failures.push(ItemError { item: "other programs' packet filters".into(), error }),
+            Err(error) => report.failures.push(ItemError { item: "host firewall rules".into(), error }),
         }
     }
 
@@ -339,7 +339,7 @@ impl Network {
                 }
             }
             Err(error) => {
-                let item = "the way to the host's own rules for incoming packets".into();
+                let item = "host firewall filtering of published ports".into();
                 report.failures.push(ItemError { item, error });
             }
         }
@@ -489,7 +489,7 @@ impl Network {
                 if *name == self.node_key.asks() {
                     self.asking.store(false, Ordering::Relaxed);
                 }
-                (format!("device {name}"), netlink::remove_device(name))
+                (format!("interface {name}"), netlink::remove_device(name))
             }
             Action::RemoveSubnet(subnet) => (format!("route to {subnet}"), netlink::remove_subnet_route(*subnet)),
             Action::RemoveAddress(address) => {
@@ -506,16 +506,16 @@ impl Network {
             }
             Action::RemoveWay(zone) => {
                 *self.crossed() = None;
-                (format!("routes by mark {:#x}", zone.mark()), netlink::remove_way(&self.node_key, *zone))
+                (format!("routes for mark {:#x}", zone.mark()), netlink::remove_way(&self.node_key, *zone))
             }
-            Action::Ingress { device, mtu, ways } => (format!("device {device}"), self.cross(device, *mtu, ways)),
-            Action::Mesh { device, mtu } => (format!("device {device}"), self.mesh(device, *mtu)),
+            Action::Ingress { device, mtu, ways } => (format!("interface {device}"), self.cross(device, *mtu, ways)),
+            Action::Mesh { device, mtu } => (format!("interface {device}"), self.mesh(device, *mtu)),
             Action::AddForeign { prefix, source, device } => {
                 (format!("route to {prefix}"), netlink::add_foreign_route(*prefix, *source, device))
             }
             Action::Link(network) => {
                 let done = self.link(network).map(|device| made = device);
-                (format!("the link of network {}", network.name), done)
+                (format!("bridge or parent interface of network {}", network.name), done)
             }
             Action::Attach { attachment, network, adopt } => {
                 let count = if *adopt { &mut report.adopted } else { &mut report.attached };
@@ -528,7 +528,7 @@ impl Network {
             }
         };
         if let Err(error) = done {
-            tracing::warn!(%item, %error, "a part of the network could not be set up");
+            tracing::warn!(%item, %error, "failed to apply part of the network plan");
             report.failures.push(ItemError { item, error });
         }
         made

@@ -145,7 +145,7 @@ pub fn resolve(server: SocketAddr, name: &str, family: Family, patience: Duratio
     let length = socket.recv(&mut buffer)?;
     let answer = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
     if answer.metadata.id != id {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is to another question"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the DNS response ID does not match the query"));
     }
     let address = |data: &RData| match data {
         RData::A(address) => Some(IpAddr::from(address.0)),

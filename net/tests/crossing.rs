@@ -111,7 +111,7 @@ fn no_container_speaks_to_nodes_within_the_mesh() {
     }
     let mut heard = [0; 9];
     let length = listener.recv(&mut heard).unwrap();
-    assert_eq!(&heard[..length], b"host", "a's would have come first, as this node's");
+    assert_eq!(&heard[..length], b"host", "container a's datagram must be dropped, not masqueraded as this node");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn who_has_asked_a_task_of_a_lost_node_at_its_own_address_is_told() {
     for (from, kind) in [("a", "tcp"), ("a", "udp"), ("host", "tcp")] {
         assert_eq!(t.ask(from, kind, far, 80), "ConnectionRefusedError", "{kind} from {from}");
     }
-    assert_eq!(t.ask("c", "tcp", far, 80), "TimeoutError", "who is on another network is told nothing");
+    assert_eq!(t.ask("c", "tcp", far, 80), "TimeoutError", "a container on another network must get no response");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     assert_eq!(longest(&["192.0.2.2", "[2001:db8::2]"]), Some(1500));
     assert_eq!(longest(&["192.0.2.2", "198.51.100.4"]), Some(1400));
     assert_eq!(longest(&["[2001:db8:1::4]"]), Some(1400));
-    assert_eq!(longest(&["203.0.113.1"]), None, "there is no way");
+    assert_eq!(longest(&["203.0.113.1"]), None, "there is no route to this address");
     // If a router silently drops oversized packets and fragments, the peer reports which probe sizes arrived.
     let ends = meshed(&topology, [("host", "192.0.2.1"), ("far", "198.51.100.4")]);
     // Without such a router, oversized packets are fragmented.
@@ -189,7 +189,7 @@ fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     let [host, far] = &ends;
     host.set_peers(&mesh(1, Some((2, far, "198.51.100.99"))));
     far.greet();
-    until("the host has heard from it", || !host.elsewhere().is_empty());
+    until("the host learns the peer's real endpoint", || !host.elsewhere().is_empty());
     assert_eq!(host.elsewhere().into_iter().next().unwrap(), (far.key(), "198.51.100.4:2378".parse().unwrap()));
     let datagrams = |name: &str| {
         let text = String::from_utf8(topology.run(name, "cat", &["/proc/net/snmp"]).stdout).unwrap();
@@ -198,7 +198,7 @@ fn a_way_takes_packets_as_long_as_its_narrowest_link_does() {
     };
     host.touch();
     let before = datagrams("host");
-    until("it lets the host hear from it", || {
+    until("the peer sends keepalives to the host", || {
         far.touch();
         // WireGuard itself would send only one response.
         datagrams("host") > before + 3
@@ -232,7 +232,7 @@ fn meshed(topology: &Topology, [one, other]: [(&str, &str); 2]) -> [Tunnel; 2] {
 fn comes_across(ends: &[Tunnel; 2], longest: u16) {
     for end in ends {
         end.ask(&[1420, 1320, 1280], true);
-        until("the longest that can come has come", || end.came() == [longest]);
+        until("the peer reports the expected MTU", || end.came() == [longest]);
     }
 }
 

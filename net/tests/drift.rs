@@ -13,16 +13,16 @@ use topology::{HOST, OUTSIDE, Topology, key, plan, port};
 
 /// Runs `script` on the host, checks that the node detects and repairs the change, and returns the reported drift.
 fn meddle(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec<Difference> {
-    assert!(!t.on_host(|| network.may_have_drifted()), "all is well before {script}");
+    assert!(!t.on_host(|| network.may_have_drifted()), "drift was suspected before running {script}");
     let done = t.run("host", "sh", &["-ec", script]);
     assert!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
-    assert!(t.on_host(|| network.may_have_drifted()), "{script} is noticed");
+    assert!(t.on_host(|| network.may_have_drifted()), "the change was not detected: {script}");
     let found = t.on_host(|| network.compare(plan).unwrap());
     let report = t.on_host(|| network.audit(plan).unwrap());
     assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
     assert_eq!(report.drift, found, "{script}");
     let after = t.on_host(|| network.audit(plan).unwrap());
-    assert_eq!(after.drift, [], "{script} is mended");
+    assert_eq!(after.drift, [], "the change was not repaired: {script}");
     // The repair itself also triggers a change notification. Consume it.
     t.on_host(|| network.may_have_drifted());
     found
@@ -49,17 +49,21 @@ fn what_is_removed_by_hand_is_named_and_comes_back() {
     t.on_host(|| network.may_have_drifted());
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
-    assert!(!t.on_host(|| network.may_have_drifted()), "what the node itself makes is no news");
+    assert!(!t.on_host(|| network.may_have_drifted()), "the node's own changes must not count as drift");
     assert_eq!(t.on_host(|| network.audit(&plan).unwrap()).drift, []);
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("outside", OUTSIDE, 99);
     let (table, device) = (key().table(), plan.device(&plan.attachments[0]));
     let (port, bridge) = (plan.device(&plan.attachments[3]), key().bridge(plan.networks[1].id));
     for (script, part, what) in [
-        (format!("nft delete table ip {table}"), Part::Filter, "is gone"),
+        (format!("nft delete table ip {table}"), Part::Filter, "is missing"),
         (format!("nft flush set ip {table} members"), Part::Filter, "set members"),
-        (format!("nft delete element ip {table} net_{} {{ 10.1.0.5 }}", plan.networks[0].id), Part::Filter, "lacks 1"),
-        (format!("nft add element ip {table} members {{ 10.9.9.9 }}"), Part::Filter, "1 strange"),
+        (
+            format!("nft delete element ip {table} net_{} {{ 10.1.0.5 }}", plan.networks[0].id),
+            Part::Filter,
+            "has 1 missing",
+        ),
+        (format!("nft add element ip {table} members {{ 10.9.9.9 }}"), Part::Filter, "1 unexpected"),
         (format!("nft insert rule ip {table} forward accept"), Part::Filter, "chain forward"),
         (format!("nft flush chain ip {table} antispoof"), Part::Filter, "chain antispoof"),
         (
@@ -67,13 +71,13 @@ fn what_is_removed_by_hand_is_named_and_comes_back() {
             Part::Filter,
             "chain input",
         ),
-        (format!("ip link delete {device}"), Part::Device, "is gone"),
-        (format!("ip link set {device} down"), Part::Device, "switched off"),
+        (format!("ip link delete {device}"), Part::Device, "is missing"),
+        (format!("ip link set {device} down"), Part::Device, "is down"),
         ("ip route delete 10.1.0.5".into(), Part::Route, "10.1.0.5"),
         ("ip route delete 10.1.0.0/24".into(), Part::Route, "10.1.0.0/24"),
         ("ip address delete 10.1.0.1/32 dev lo".into(), Part::Address, "10.1.0.1"),
-        (format!("ip link set {port} nomaster"), Part::Device, "no port"),
-        (format!("ip link delete {bridge}"), Part::Device, "is gone"),
+        (format!("ip link set {port} nomaster"), Part::Device, "no longer attached"),
+        (format!("ip link delete {bridge}"), Part::Device, "is missing"),
     ] {
         let found = meddle(&t, &network, &plan, &script);
         let named = found.iter().any(|one| one.part == part && one.what.contains(what));
@@ -187,15 +191,18 @@ fn who_has_joined_is_served_and_audited_as_the_others() {
     let (first, others) = plan.attachments.split_at(1);
     let fewer = NodePlan { attachments: others.to_vec(), ..plan.clone() };
     let join = || t.on_host(|| network.join(plan.networks.clone(), first.to_vec(), Vec::new()));
-    assert!(!join().unwrap(), "nothing is in force");
+    assert!(!join().unwrap(), "an incremental update needs a previously applied plan");
     t.on_host(|| network.apply(&fewer).unwrap());
     assert!(t.run("host", "nft", &["delete", "table", "ip", &key().table()]).status.success());
     assert!(join().is_err());
-    assert!(!t.on_host(|| net::netlink::has_device(&plan.device(&first[0])).unwrap()), "none without its rules");
+    assert!(
+        !t.on_host(|| net::netlink::has_device(&plan.device(&first[0])).unwrap()),
+        "the device must not be created without its rules"
+    );
     assert!(t.on_host(|| network.apply(&fewer).unwrap()).table_replaced);
     t.on_host(|| network.may_have_drifted());
     assert!(join().unwrap());
-    assert!(!join().unwrap(), "it is there");
+    assert!(!join().unwrap(), "the container is already attached");
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     let ask = || t.ask("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80);
     assert_eq!(ask(), "a 10.1.0.6");
@@ -222,7 +229,7 @@ fn ports_that_have_joined_serve_also_who_asked_before_and_obey_the_host() {
         early.send_to(b"x", (HOST, 9000)).unwrap();
 
         let join = |ports| t.on_host(|| network.join(plan.networks.clone(), vec![new.clone()], ports).unwrap());
-        assert!(!join(vec![port(Protocol::Tcp, 8443, &[(5, 80)])]), "it is another's");
+        assert!(!join(vec![port(Protocol::Tcp, 8443, &[(5, 80)])]), "the port is already published");
         let ports = [(Protocol::Tcp, 9000), (Protocol::Udp, 9000), (Protocol::Tcp, 9001)];
         let ports = ports.map(|(protocol, number)| port(protocol, number, &[(5, 80)]));
         assert!(join(ports.to_vec()));

@@ -136,7 +136,11 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
         assert_eq!(t.ask("b", "tcp", ip("10.1.0.1"), 9003), "a 10.1.0.6");
         for kind in ["tcp", "udp"] {
             assert_eq!(t.ask("outside", kind, HOST, 9002), format!("a {OUTSIDE}"));
-            assert_eq!(t.ask("outside", kind, ip("192.0.2.9"), 9002), "ConnectionRefusedError", "another address");
+            assert_eq!(
+                t.ask("outside", kind, ip("192.0.2.9"), 9002),
+                "ConnectionRefusedError",
+                "the port is not published on this address"
+            );
         }
     }
 }

@@ -102,7 +102,7 @@ fn an_established_connection_ends_with_its_permission() {
     assert!(talk());
     plan.firewall = firewall(&["deny 192.0.2.2/32 8081"]);
     t.on_host(|| network.apply(&plan).unwrap());
-    assert!(!talk(), "{OUTSIDE} and {OUTSIDE6} are kept out at once");
+    assert!(!talk(), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
     plan.firewall = firewall(&[]);
     t.on_host(|| network.apply(&plan).unwrap());
 }
@@ -148,8 +148,8 @@ fn what_the_host_denies_is_denied_at_published_ports() {
     host("echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter # as Ubuntu's hosts have it");
     host("nft 'table inet ufw { chain input { type filter hook input priority 0; tcp dport 8081 drop; }; }'");
     assert_eq!(reached(), [true, false, true, false]);
-    assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1", "the node itself");
-    assert!(t.ask("b", "tcp", HOST, 8081).starts_with("a "), "its containers");
+    assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1", "the host must still reach the port");
+    assert!(t.ask("b", "tcp", HOST, 8081).starts_with("a "), "local containers must still reach the port");
     host("nft 'flush chain inet ufw input; add rule inet ufw input ip saddr 192.0.2.2 udp dport 8081 drop'");
     assert_eq!(reached(), [true, true, false, true]);
     // Deny by default, with one port allowed.

@@ -39,7 +39,7 @@ fn a_udp_flow_leaves_a_backend_that_is_gone() {
     plan.ports[1] = port(Protocol::Udp, 8080, &[(6, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
-    assert_eq!(ask(), b"a", "as long as it drains");
+    assert_eq!(ask(), b"a", "the flow must stay while the backend drains");
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|on| on.container != topology::container(5));
     assert!(apply(&t, &network, &plan).flows_cut >= 1);
@@ -83,7 +83,7 @@ fn connections_stand_while_the_way_out_moves_to_another_network() {
     leads_by("dev eth1");
     connections.iter_mut().for_each(talk);
     t.serve("outside", OUTSIDE, 98);
-    assert_eq!(t.ask("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new ones, too");
+    assert_eq!(t.ask("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new connections must work too");
 }
 
 #[test]

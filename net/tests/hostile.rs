@@ -163,7 +163,7 @@ fn nobody_believes(link: Link) {
     check("before");
     let claimed = t.run("a", "python3", &["-c", CLAIM]);
     assert!(claimed.status.success(), "{}", String::from_utf8_lossy(&claimed.stderr));
-    check("then");
+    check("after");
     let routes = String::from_utf8(t.run("host", "ip", &["-6", "route", "show", "table", "all"]).stdout).unwrap();
     assert!(!routes.contains("bad") && !routes.contains("proto ra"), "{routes}");
 }
@@ -184,7 +184,10 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
     t.serve("host", Ipv4Addr::UNSPECIFIED, 2222);
     t.serve("host", HOST6, 2223);
     t.serve("a", Ipv4Addr::UNSPECIFIED, 80);
-    assert!(ask_metadata("host").iter().all(|answer| answer.starts_with("outside ")), "the node itself");
+    assert!(
+        ask_metadata("host").iter().all(|answer| answer.starts_with("outside ")),
+        "the host must reach the metadata endpoints"
+    );
     assert_eq!(ask_metadata("a"), ["ConnectionRefusedError"; 5]);
     // Azure's metadata address is also its DNS server. Port 53 stays closed on the other metadata addresses.
     for (address, expected) in
@@ -207,7 +210,7 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
         }
         assert_eq!(t.ask("a", kind, HOST6, 2223), "ConnectionRefusedError", "{kind}");
     }
-    assert_eq!(t.ask("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "answers to the node come");
+    assert_eq!(t.ask("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "replies to the host must pass");
     assert!(t.run("a", "ping", &["-c", "1", "-W", "5", "10.1.0.1"]).status.success());
     // A port published on one address remains a host port on the other addresses.
     plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..topology::port(Protocol::Tcp, 2222, &[(5, 80)]) });
@@ -222,5 +225,5 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
     assert_eq!(t.ask("a", "tcp", HOST, 2222), "host 10.1.0.5");
     assert_eq!(t.ask("a", "tcp", HOST6, 2223), "host fd00:1::5");
     assert!(ask_metadata("a").iter().all(|answer| answer.starts_with("outside ")));
-    assert_eq!(t.ask("b", "tcp", HOST, 2222), "ConnectionRefusedError", "nobody else");
+    assert_eq!(t.ask("b", "tcp", HOST, 2222), "ConnectionRefusedError", "other containers must not gain access");
 }

@@ -103,8 +103,8 @@ fn keys_change_without_loss(t: &Topology, device: &str) {
     let said = t.run("host", "ping", &["-n", "-i", "0.1", "-c", &times, "-w", &deadline, "10.5.0.2"]).stdout;
     let said = String::from_utf8(said).unwrap();
     let lost: Vec<u32> = (1..=count).filter(|number| !said.contains(&format!("icmp_seq={number} ttl="))).collect();
-    assert!(lost.is_empty(), "of {count} pings these had no answer: {lost:?}");
-    assert!(seconds <= 130 || handshake() > before, "the same keys for {seconds} s");
+    assert!(lost.is_empty(), "no reply to these of {count} pings: {lost:?}");
+    assert!(seconds <= 130 || handshake() > before, "no rekey within {seconds} s");
 }
 
 /// Throttles the uplink until the tunnel's socket blocks, and checks that the tunnel still receives.
@@ -116,13 +116,13 @@ fn it_receives_while_it_cannot_send(t: &Topology, device: &str) {
         serde_json::from_slice::<serde_json::Value>(&told).unwrap()[0]["stats64"][way]["packets"].as_u64().unwrap()
     };
     tc("qdisc add dev uplink0 root tbf rate 8kbit burst 128k limit 64m");
-    until("no more is taken from the device", || {
+    until("the tunnel stops reading from its device", || {
         let before = count("tx");
         flood("host", "10.5.0.2", "5000");
         count("tx") == before
     });
     let before = count("rx");
-    until("something comes all the same", || {
+    until("the tunnel still receives packets", || {
         flood("outside", "10.5.0.1", "1");
         count("rx") > before
     });
@@ -145,7 +145,7 @@ fn it_speaks_with_a_standard_peer() {
     let device = format!("wgt{}", std::process::id());
     let mut command = t.command("outside", "wireguard-go");
     let _standard = Standard(command.args(["-f", &device]).env("WG_PROCESS_FOREGROUND", "1").spawn().unwrap());
-    until("a standard peer", || t.run("outside", "wg", &["show", &device]).status.success());
+    until("wireguard-go starts", || t.run("outside", "wg", &["show", &device]).status.success());
     let private = t.path("private");
     let private = private.display();
     let theirs = shell("outside", &format!("umask 077; wg genkey > {private}; wg pubkey < {private}"));
@@ -181,7 +181,7 @@ fn it_speaks_with_a_standard_peer() {
     let messages = t.path("messages");
     t.spawn("outside", CAPTURE, &[messages.to_str().unwrap()]);
     // wireguard-go initiates the handshake.
-    until("the peer begins a session", || ping("outside", "10.5.0.1"));
+    until("the peer initiates a session", || ping("outside", "10.5.0.1"));
     for (sender, address, receiver) in [("host", "10.5.0.1", "outside"), ("outside", "10.5.0.2", "host")] {
         t.spawn(sender, STREAM, &["send", address]);
         let heard = t.run(receiver, "python3", &["-c", STREAM, "receive", address]);
@@ -195,11 +195,11 @@ fn it_speaks_with_a_standard_peer() {
     let before = came();
     let lie = shell("outside", "busybox ping -c 1 -W 1 -I 10.5.0.9 10.5.0.1 || true");
     assert!(lie.contains("1 packets transmitted"), "{lie}");
-    assert_eq!(came(), before, "a peer speaks for itself alone");
+    assert_eq!(came(), before, "packets from outside the peer's allowed IPs must be dropped");
     assert!(ping("outside", "10.5.0.1"));
-    assert_ne!(came(), before, "what it sends as itself is counted");
+    assert_ne!(came(), before, "packets from the peer's own address must be counted");
     // Invalid datagrams must not be delivered or disturb the session. `make mutate` runs more rounds.
-    until("messages of each kind", || messages.exists());
+    until("each message type is captured", || messages.exists());
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u32>().ok()).unwrap_or(1);
     let (seed, rounds) = (number("SEED"), number("FUZZ_ROUNDS"));
     eprintln!("SEED={seed} FUZZ_ROUNDS={rounds}");
@@ -211,14 +211,14 @@ fn it_speaks_with_a_standard_peer() {
     }
     // The peer roams to another port, and the tunnel follows the source of its packets.
     shell("outside", &format!("wg set {device} listen-port {}", PORT + 1));
-    until("the peer is heard from elsewhere", || ping("outside", "10.5.0.1"));
-    assert!(ping("host", "10.5.0.2"), "and answered there");
+    until("the peer's packets arrive from its new port", || ping("outside", "10.5.0.1"));
+    assert!(ping("host", "10.5.0.2"), "packets must go to the peer's new port");
     shell("outside", &format!("wg set {device} listen-port {PORT}"));
     // Orca's side initiates the handshake, like a restarted netd that has only the key.
     drop(tunnel);
     let _tunnel = open();
-    until("this end begins a session", || ping("host", "10.5.0.2"));
+    until("the tunnel initiates a session", || ping("host", "10.5.0.2"));
     keys_change_without_loss(&t, &device);
     it_receives_while_it_cannot_send(&t, &mesh.device);
-    until("sending goes on", || ping("host", "10.5.0.2"));
+    until("sending resumes", || ping("host", "10.5.0.2"));
 }

@@ -71,7 +71,7 @@ fn containers_on_a_bridge_device_share_a_link() {
         assert_eq!(t.ask("a", "tcp", HOST, 8081), "a 10.1.0.1", "published, to itself");
     };
     check();
-    assert_eq!(apply(&t, &kernel, &plan).exchanged, 0, "nothing is asked again where nothing has changed");
+    assert_eq!(apply(&t, &kernel, &plan).exchanged, 0, "an unchanged plan must cause no netlink traffic");
     // Broadcast works only on a shared link.
     t.spawn("b", HEAR, &[]);
     assert_eq!(shout(&t, "a", "10.1.0.255"), "10.1.0.6");
@@ -83,7 +83,7 @@ fn containers_on_a_bridge_device_share_a_link() {
     check();
     plan.attachments.retain(|on| on.interface != "eth1");
     assert_eq!(apply(&t, &kernel, &plan).removed, 1);
-    assert!(!t.ask("d", "tcp", ip("10.3.0.6"), 80).starts_with("b "), "nobody has that address");
+    assert!(!t.ask("d", "tcp", ip("10.3.0.6"), 80).starts_with("b "), "the detached address must be unreachable");
     t.on_host(|| kernel.teardown_all().unwrap());
     let left = links(&t, "host");
     assert!(!left.contains("bridge") && !left.contains("altname"), "{left}");
@@ -113,14 +113,22 @@ fn a_container_is_on_the_hosts_own_network() {
     let kernel = Network::new(key());
     let report = apply(&t, &kernel, &plan);
     assert_eq!(report.attached, 7);
-    assert_eq!(apply(&t, &kernel, &plan).exchanged, 0, "nothing is asked again where nothing has changed");
+    assert_eq!(apply(&t, &kernel, &plan).exchanged, 0, "an unchanged plan must cause no netlink traffic");
     t.serve("outside", OUTSIDE, 99);
     t.serve("n", "192.0.2.22".parse::<Ipv4Addr>().unwrap(), 80);
     let n = IpAddr::from([192, 0, 2, 22]);
-    assert_eq!(t.ask("m", "tcp", OUTSIDE, 99), "outside 192.0.2.21", "with its own address");
+    assert_eq!(t.ask("m", "tcp", OUTSIDE, 99), "outside 192.0.2.21", "the container must keep its source address");
     assert_eq!(t.ask("m", "tcp", n, 80), "n 192.0.2.21");
-    assert_eq!(t.ask("outside", "tcp", n, 80), format!("n {OUTSIDE}"), "unpublished, as any machine");
-    assert_eq!(t.ask("a", "tcp", IpAddr::from([10, 1, 0, 6]), 80), "ConnectionRefusedError", "others are as ever");
+    assert_eq!(
+        t.ask("outside", "tcp", n, 80),
+        format!("n {OUTSIDE}"),
+        "unpublished ports must be reachable from the LAN"
+    );
+    assert_eq!(
+        t.ask("a", "tcp", IpAddr::from([10, 1, 0, 6]), 80),
+        "ConnectionRefusedError",
+        "other networks must be unaffected"
+    );
     // The interface is adopted, not recreated, so it keeps its index.
     let number = |t: &Topology| String::from_utf8(t.run("m", "cat", &["/sys/class/net/eth0/ifindex"]).stdout).unwrap();
     let before = number(&t);
@@ -136,7 +144,7 @@ fn a_container_is_on_the_hosts_own_network() {
         t.on_host(|| net::netlink::shed(&key(), &path, &wanted).unwrap());
     };
     shed(&["eth0"]);
-    assert_eq!(number(&t), before, "it is to be there");
+    assert_eq!(number(&t), before, "a desired interface must be kept");
     shed(&[]);
     let left = links(&t, "m");
     assert!(!left.contains("eth0") && left.contains("own0") && left.contains("lo:"), "{left}");
@@ -176,7 +184,11 @@ fn a_vlans_device_is_made_and_goes_with_its_network() {
     t.serve("n", Ipv4Addr::UNSPECIFIED, 80);
     let gateway = IpAddr::from([198, 51, 100, 1]);
     assert_eq!(t.ask("m", "tcp", gateway, 99), "outside 198.51.100.21");
-    assert_eq!(t.ask("m", "tcp", IpAddr::from([198, 51, 100, 22]), 80), "OSError", "private: they do not meet");
+    assert_eq!(
+        t.ask("m", "tcp", IpAddr::from([198, 51, 100, 22]), 80),
+        "OSError",
+        "private mode must isolate the containers"
+    );
     plan.networks.pop();
     plan.attachments.truncate(5);
     apply(&t, &kernel, &plan);
@@ -200,7 +212,7 @@ fn an_ipvlan_network_is_made_or_refused_by_the_kernel_by_name() {
     if !t.run("host", "ip", &["link", "add", "link", "uplink0", "name", "ipv0", "type", "ipvlan"]).status.success() {
         // Without kernel ipvlan support, the error says so and no interface is left behind.
         let error = tried.unwrap_err();
-        assert!(error.contains("create ipvlan device"), "{error}");
+        assert!(error.contains("create ipvlan interface"), "{error}");
         assert!(!links(&t, "host").contains("orcatry"), "{}", links(&t, "host"));
         return;
     }
@@ -211,6 +223,6 @@ fn an_ipvlan_network_is_made_or_refused_by_the_kernel_by_name() {
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     t.serve("outside", OUTSIDE, 99);
-    assert_eq!(t.ask("m", "tcp", OUTSIDE, 99), "outside 192.0.2.21", "with its own address");
+    assert_eq!(t.ask("m", "tcp", OUTSIDE, 99), "outside 192.0.2.21", "the container must keep its source address");
     t.on_host(|| kernel.teardown_all().unwrap());
 }

@@ -108,7 +108,7 @@ fn status(t: &Topology, from: &str, arguments: &str) -> String {
     all.extend(arguments.split_whitespace());
     let output = String::from_utf8(t.run(from, "dig", &all).stdout).unwrap();
     let status = output.split("status: ").nth(1).and_then(|rest| rest.split(',').next());
-    status.unwrap_or("no answer").to_owned()
+    status.unwrap_or("no response").to_owned()
 }
 
 /// An upstream UDP DNS server that answers every query with 198.51.100.1.
@@ -146,19 +146,27 @@ fn names_are_answered_by_asker() {
     for transport in ["+notcp", "+tcp"] {
         assert_eq!(dig(&t, "a", &format!("{transport} WEB")), ["10.1.0.2"]);
         assert_eq!(dig(&t, "c", &format!("{transport} web")), ["10.2.0.9"]);
-        assert_eq!(dig(&t, "d", &format!("{transport} many")).len(), 80, "by TCP where a datagram is too small");
+        assert_eq!(dig(&t, "d", &format!("{transport} many")).len(), 80, "large responses must fall back to TCP");
     }
     assert_eq!(dig(&t, "a", "-x 10.1.0.5"), ["a.net1."]);
     for name in ["_http._tcp.web", "_8080._tcp.WEB.net1"] {
         assert_eq!(dig(&t, "a", &format!("{name} SRV")), ["0 0 8080 web.net1."]);
     }
-    assert_eq!(status(&t, "a", "_ftp._tcp.web SRV"), "NXDOMAIN", "known, and has no such port");
+    assert_eq!(status(&t, "a", "_ftp._tcp.web SRV"), "NXDOMAIN", "the name exists but has no such port");
     assert_eq!(status(&t, "a", "+edns=1 +noednsneg web"), "BADVERS");
     assert_eq!(status(&t, "a", "+noedns web"), "NOERROR");
     assert_eq!(status(&t, "a", "web AAAA"), "NOERROR");
     assert_eq!(dig(&t, "a", "web AAAA"), [""; 0]);
-    assert_eq!(dig(&t, "a", "elsewhere.example"), ["198.51.100.1"], "forwarded, and not forged");
-    assert_eq!(status(&t, "d", "elsewhere.example"), "NXDOMAIN", "internal: not forwarded");
+    assert_eq!(
+        dig(&t, "a", "elsewhere.example"),
+        ["198.51.100.1"],
+        "the query must be forwarded and forged responses ignored"
+    );
+    assert_eq!(
+        status(&t, "d", "elsewhere.example"),
+        "NXDOMAIN",
+        "queries from internal networks must not be forwarded"
+    );
     upstream.kill().unwrap();
     upstream.wait().unwrap();
     assert_eq!(status(&t, "a", "+time=8 elsewhere.example"), "SERVFAIL");
@@ -194,8 +202,8 @@ fn a_question_that_comes_back_is_not_asked_again() {
         asker.servers.insert(0, SocketAddr::from(([10, 1, 0, 5], 5300)));
     }
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
-    assert_eq!(dig(&t, "a", "+time=8 circle.example"), ["198.51.100.1"], "the next server knows");
-    assert_eq!(dig(&t, "a", "count.example"), ["198.51.100.1"], "once");
+    assert_eq!(dig(&t, "a", "+time=8 circle.example"), ["198.51.100.1"], "the next upstream server must answer");
+    assert_eq!(dig(&t, "a", "count.example"), ["198.51.100.1"], "the looping server must be queried only once");
 }
 
 /// A container's own DNS server. It binds port 53 on all addresses and answers every UDP query with 203.0.113.9.
@@ -223,8 +231,8 @@ fn a_container_may_have_a_name_server_of_its_own() {
         for transport in ["+notcp", "+tcp"] {
             assert_eq!(dig(t, "a", &format!("{transport} web")), ["10.1.0.2"]);
         }
-        assert_eq!(dig(t, "b", "@10.1.0.5 whatever"), ["203.0.113.9"], "asked by others");
-        assert_eq!(dig(t, "a", "@10.1.0.5 whatever"), ["203.0.113.9"], "asked by itself");
+        assert_eq!(dig(t, "b", "@10.1.0.5 whatever"), ["203.0.113.9"], "query from another container");
+        assert_eq!(dig(t, "a", "@10.1.0.5 whatever"), ["203.0.113.9"], "query from the same container");
     };
     check(&t);
     t.kill(own);
@@ -259,7 +267,7 @@ fn ports_are_reserved_and_conflicts_are_told_by_number() {
     assert!(taken(8080));
     assert!(t.on_host(|| std::net::UdpSocket::bind((HOST, 9000)).is_err()));
     block_on(async { start(&t).await.set_tables(&Tables::default()).await.unwrap() });
-    assert!(!taken(8080), "released with the tables that named it");
+    assert!(!taken(8080), "the port must be released when it is removed from the tables");
 }
 
 const ECHO: &str = r#"
@@ -285,7 +293,7 @@ fn runs(pid: u32) -> bool {
 fn wait_until(what: &str, done: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !done() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -328,8 +336,8 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
             }
         }
         assert_eq!(t.ask("host", "tcp", local, 8083), "e fd00:4::1");
-        assert_eq!(t.ask("outside", "tcp", HOST6, 8083), "ConnectionRefusedError", "on ::1 alone");
-        assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8083), "ConnectionRefusedError", "on ::1 alone");
+        assert_eq!(t.ask("outside", "tcp", HOST6, 8083), "ConnectionRefusedError", "published only on ::1");
+        assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8083), "ConnectionRefusedError", "published only on ::1");
         assert_eq!(t.ask("host", "tcp", local, 8084), "ConnectionRefusedError");
     };
     check();
@@ -341,10 +349,10 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
     let serving = || block_on(async { Client::connect(t.run_dir()).await.map(|client| client.pid()).ok() });
     let first = serving().unwrap();
     let mut successor = netd(&t).env(TAKEOVER, "1").spawn().unwrap();
-    wait_until("a successor", || serving() == Some(successor.id()));
+    wait_until("the successor is serving", || serving() == Some(successor.id()));
     connections.iter_mut().for_each(talk);
     check();
-    assert!(runs(first), "it has connections");
+    assert!(runs(first), "the predecessor must keep running while it has connections");
     // A port without backends stays reserved and refuses connections.
     let mut idle = tables;
     idle.relayed.clear();
@@ -357,7 +365,7 @@ fn what_the_packet_filter_cannot_lead_is_relayed() {
     talk(&mut last);
     block_on(async { Client::connect(t.run_dir()).await.unwrap().shutdown().await.unwrap() });
     successor.wait().unwrap();
-    wait_until("the predecessor ends with its successor", || !runs(first));
+    wait_until("the predecessor exits after its successor", || !runs(first));
 }
 
 #[test]
@@ -376,20 +384,20 @@ fn netd_outlives_its_daemon_and_hands_over_to_its_successor() {
     assert_eq!(dig(&t, "a", "web"), ["10.1.0.2"]);
     let session = std::fs::read_to_string(format!("/proc/{first}/stat")).unwrap();
     let session: u32 = session.rsplit(')').next().unwrap().split_whitespace().nth(3).unwrap().parse().unwrap();
-    assert_eq!(session, first, "a session of its own");
+    assert_eq!(session, first, "netd must lead its own session");
 
     let mut successor = netd(&t).env(TAKEOVER, "1").spawn().unwrap();
     let deadline = Instant::now() + Duration::from_secs(10);
     let second = loop {
-        assert!(Instant::now() < deadline, "no successor");
-        assert_eq!(dig(&t, "a", "web"), ["10.1.0.2"], "no question is lost during the handover");
+        assert!(Instant::now() < deadline, "the successor did not take over in time");
+        assert_eq!(dig(&t, "a", "web"), ["10.1.0.2"], "no query may be lost during the handover");
         let pid = block_on(async { Client::connect(t.run_dir()).await.map(|client| client.pid()) });
         if let Some(pid) = pid.ok().filter(|pid| *pid != first) {
             break pid;
         }
     };
     assert_eq!(second, successor.id());
-    wait_until("the predecessor ends", || !runs(first));
+    wait_until("the predecessor exits", || !runs(first));
     assert_eq!(dig(&t, "a", "+tcp web"), ["10.1.0.2"]);
     assert!(t.on_host(|| std::net::TcpListener::bind((HOST, 8080)).is_err()), "still reserved");
     block_on(async { Client::connect(t.run_dir()).await.unwrap().shutdown().await.unwrap() });
@@ -436,7 +444,11 @@ fn further_ports_are_held_and_relayed_beside_those_before() {
         client.set_tables(&at(9000)).await.unwrap();
         let squatter = t.serve("host", HOST, 9001);
         for number in [9001, 9002] {
-            assert_eq!(client.add(at(number)).await.unwrap().ports.len(), 2, "told as long as it lacks");
+            assert_eq!(
+                client.add(at(number)).await.unwrap().ports.len(),
+                2,
+                "the conflict must be reported until the port is reserved"
+            );
         }
         t.kill(squatter);
         for number in [9003, 9004] {
@@ -449,6 +461,6 @@ fn further_ports_are_held_and_relayed_beside_those_before() {
             }
         }
         client.set_tables(&at(9000)).await.unwrap();
-        assert!(bind(9004).is_ok(), "they go as others do");
+        assert!(bind(9004).is_ok(), "a full update must release incrementally added ports");
     });
 }

@@ -136,7 +136,7 @@ impl Cluster {
         }
         let deadline = Instant::now() + Duration::from_secs(60);
         while !t.ask("a", "udp", remote[0], 80).starts_with("r ") {
-            assert!(Instant::now() < deadline, "the mesh does not come up");
+            assert!(Instant::now() < deadline, "the mesh did not come up in time");
         }
         Self { ends, network, plan, t }
     }

@@ -74,7 +74,7 @@ fn holds(topology: &Topology, plan: &NodePlan, family: Family, word: &str) {
     let (mut expected, mut listed) = (expected, listed);
     expected.sort();
     listed.sort();
-    assert!(expected == listed, "nft lists another table than the text form says");
+    assert!(expected == listed, "the table listed by nft differs from the ruleset's text form");
 }
 
 #[test]
@@ -98,18 +98,22 @@ fn networks_are_isolated_and_ports_are_published() {
     let between =
         [("a", "tcp", other), ("a", "udp", other), ("c", "tcp", vip_of_another), ("c", "udp", vip_of_another)];
     assert_eq!(t.ask_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
-    assert_eq!(t.ask("host", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.1", "the host speaks as the gateway");
+    assert_eq!(t.ask("host", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.1", "the host's source address must be the gateway");
 
     // Traffic to and from the outside.
     assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "masqueraded");
     assert_eq!(t.ask("d", "tcp", OUTSIDE, 99), "OSError", "internal");
     let route = ["route", "add", "default", "via", "169.254.1.1", "dev", "eth0", "onlink"];
     assert!(t.run("d", "ip", &route).status.success());
-    assert_eq!(t.ask("d", "tcp", OUTSIDE, 99), "TimeoutError", "internal, with a route of its own making");
+    assert_eq!(
+        t.ask("d", "tcp", OUTSIDE, 99),
+        "TimeoutError",
+        "an internal network must stay isolated even if the container adds a route"
+    );
     let route = ["route", "add", "10.0.0.0/8", "via", "192.0.2.1"];
     assert!(t.run("outside", "ip", &route).status.success());
     let inner = ["10.1.0.5", "10.1.0.2"].map(|address| ("outside", "tcp", ip(address).into(), 80));
-    assert_eq!(t.ask_all(inner), ["TimeoutError"; 2], "what is not published, and a VIP");
+    assert_eq!(t.ask_all(inner), ["TimeoutError"; 2], "unpublished ports and VIPs must be unreachable from outside");
 
     // Published ports.
     for kind in ["tcp", "udp"] {
@@ -124,7 +128,7 @@ fn networks_are_isolated_and_ports_are_published() {
             }
         }
     }
-    assert_eq!(t.ask("a", "tcp", HOST, 8081), "a 10.1.0.1", "hairpin to itself appears as the gateway");
+    assert_eq!(t.ask("a", "tcp", HOST, 8081), "a 10.1.0.1", "hairpin traffic must come from the gateway");
     assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1");
 
     // VIPs.
@@ -159,7 +163,11 @@ fn networks_are_isolated_and_ports_are_published() {
     plan.vips = vec![vip(&[5])];
     plan.ports[0] = port(model::Protocol::Tcp, 8080, &[(5, 80)]);
     let report = apply(&t, &network, &plan);
-    assert_eq!((report.attached, report.adopted, report.table_replaced), (0, 5, false), "elements alone change");
+    assert_eq!(
+        (report.attached, report.adopted, report.table_replaced),
+        (0, 5, false),
+        "only set elements must change"
+    );
     assert!(t.ask_often("outside", "tcp", HOST, 8080, 10).iter().all(|x| x.starts_with("a ")));
     plan.vips = vec![vip(&[])];
     plan.ports[0] = port(model::Protocol::Tcp, 8080, &[]);
@@ -178,7 +186,7 @@ fn networks_are_isolated_and_ports_are_published() {
         assert_eq!(answer, "ConnectionRefusedError", "{kind} from {from} to {to}:{number}");
         assert!(
             took < Duration::from_secs(3),
-            "{kind} from {from} to {to}:{number} is refused at once, not after {took:?}"
+            "{kind} from {from} to {to}:{number} must be refused immediately, but took {took:?}"
         );
     }
 }
@@ -236,7 +244,7 @@ fn sctp_is_led_as_the_others() {
     let ask = |from: &str, to: Ipv4Addr, port: &str| ask_by(from, to, &[port]);
     assert_eq!(ask("outside", HOST, "5060"), format!("a {OUTSIDE}"), "published");
     assert_eq!(ask("outside", HOST, "5061"), "ConnectionRefusedError", "without a backend");
-    assert_eq!(ask("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "by the virtual address");
+    assert_eq!(ask("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "through the VIP");
     // The port can be reserved if the kernel supports SCTP sockets. Otherwise binding reports that SCTP is unsupported.
     let bound = t.on_host(|| net::netd::can_bind(model::Protocol::Sctp, (HOST, 5060).into()));
     let speaks = std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP");
@@ -247,7 +255,7 @@ fn sctp_is_led_as_the_others() {
     plan.ports[0] = port(model::Protocol::Sctp, 5060, &[(6, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
-    assert_eq!(again(), format!("a {OUTSIDE}"), "as long as it drains");
+    assert_eq!(again(), format!("a {OUTSIDE}"), "the flow must stay while the backend drains");
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|on| on.container != topology::container(5));
     apply(&t, &network, &plan);
@@ -278,10 +286,14 @@ fn ipv6_is_as_ipv4() {
     let [first, second] = ["fd00:1::5", "fd00:2::7"].map(|address| six(address).into());
     let between = [("a", "tcp", second), ("a", "udp", second), ("e", "tcp", first), ("e", "udp", first)];
     assert_eq!(t.ask_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
-    assert_eq!(t.ask("host", "tcp", six("fd00:4::9"), 80), "e fd00:4::1", "the host speaks as the gateway");
+    assert_eq!(
+        t.ask("host", "tcp", six("fd00:4::9"), 80),
+        "e fd00:4::1",
+        "the host's source address must be the gateway"
+    );
     let (answer, took) = t.timed(|t| t.ask("a", "tcp", six("fd00:1::77"), 80));
-    assert_eq!(answer, "OSError", "nobody's address is unreachable");
-    assert!(took < Duration::from_secs(3), "at once, not after {took:?}");
+    assert_eq!(answer, "OSError", "an unassigned address must be unreachable");
+    assert!(took < Duration::from_secs(3), "the request must fail immediately, but took {took:?}");
     assert!(t.run("f", "ip", &["-6", "addr", "show", "dev", "eth0"]).stdout.is_empty());
 
     // Traffic to and from the outside.
@@ -290,7 +302,11 @@ fn ipv6_is_as_ipv4() {
     }
     assert_eq!(t.ask("d", "tcp", OUTSIDE6, 99), "OSError", "internal");
     t.ip("d", "route add default via fe80::1 dev eth0");
-    assert_eq!(t.ask("d", "tcp", OUTSIDE6, 99), "TimeoutError", "internal, with a route of its own making");
+    assert_eq!(
+        t.ask("d", "tcp", OUTSIDE6, 99),
+        "TimeoutError",
+        "an internal network must stay isolated even if the container adds a route"
+    );
     t.ip("outside", "route add fd00::/16 via 2001:db8::1");
     assert_eq!(t.ask("outside", "tcp", six("fd00:1::5"), 80), "TimeoutError", "unpublished");
 
@@ -300,7 +316,7 @@ fn ipv6_is_as_ipv4() {
         assert!(t.ask("host", kind, HOST6, 8080).starts_with("a "));
         assert!(t.ask("c", kind, HOST6, 8080).starts_with("a "));
     }
-    assert_eq!(t.ask("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin to itself appears as the gateway");
+    assert_eq!(t.ask("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin traffic must come from the gateway");
 
     // A spoofed source address is dropped.
     t.ip("c", "addr add fd00:1::5/128 dev eth0 nodad");
@@ -375,9 +391,13 @@ fn a_network_may_keep_its_containers_apart_and_their_addresses_as_they_are() {
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", OUTSIDE, 99);
     t.ip("outside", "route add 10.1.0.0/24 via 192.0.2.1");
-    assert_eq!(t.ask("b", "tcp", ip("10.1.0.5"), 80), "ConnectionRefusedError", "apart");
-    assert_eq!(t.ask("b", "tcp", HOST, 8081), "a 10.1.0.6", "but at published ports");
-    assert_eq!(t.ask("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8", "another network's containers meet");
+    assert_eq!(
+        t.ask("b", "tcp", ip("10.1.0.5"), 80),
+        "ConnectionRefusedError",
+        "containers must be isolated from each other"
+    );
+    assert_eq!(t.ask("b", "tcp", HOST, 8081), "a 10.1.0.6", "published ports must stay reachable");
+    assert_eq!(t.ask("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8", "other networks must be unaffected");
     assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), "outside 10.1.0.5", "not masqueraded");
 }
 
@@ -398,12 +418,15 @@ fn one_more_container_costs_the_same_however_many_there_are() {
         });
         let report = apply(&t, &network, &plan);
         if BESIDE.contains(&(c - 2)) {
-            assert!(!report.table_replaced, "beside {}", c - 2);
+            assert!(!report.table_replaced, "the table was replaced with {} existing containers", c - 2);
             costs.push(report.exchanged);
         }
     }
     assert_eq!(costs.len(), BESIDE.len());
-    assert!(costs.iter().all(|cost| *cost == costs[0]), "bytes beside {BESIDE:?} containers: {costs:?}");
+    assert!(
+        costs.iter().all(|cost| *cost == costs[0]),
+        "bytes exchanged with {BESIDE:?} existing containers: {costs:?}"
+    );
     // The cost of removing a container does not grow either.
     plan.attachments.pop();
     plan.ports.pop();
@@ -443,15 +466,19 @@ fn others_drop_policies_are_passed_and_their_denials_kept() {
     t.serve("a", ip("10.1.0.5"), 80);
     let check = || {
         assert_eq!(t.ask("a", "tcp", OUTSIDE, 9000), format!("outside {HOST}"));
-        assert_ne!(t.ask("b", "udp", OUTSIDE, 9000), format!("outside {HOST}"), "the host's own denial stays");
+        assert_ne!(
+            t.ask("b", "udp", OUTSIDE, 9000),
+            format!("outside {HOST}"),
+            "the host's explicit deny rule must still apply"
+        );
         assert_eq!(t.ask("outside", "tcp", HOST, 8081), format!("a {OUTSIDE}"), "published");
-        assert!(!t.ask("c", "tcp", ip("10.1.0.5"), 80).starts_with("a "), "who meets whom is our own table's to say");
+        assert!(!t.ask("c", "tcp", ip("10.1.0.5"), 80).starts_with("a "), "Orca's table must still isolate networks");
     };
     check();
     // Rules that other programs append later take precedence, because the audit moves Orca's rules after them.
     shell("iptables-nft -A FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 1);
-    assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 0, "all is in its place");
+    assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 0, "a second audit must change nothing");
     let forward = shell("nft list chain ip filter FORWARD");
     let lines: Vec<&str> = forward.lines().filter(|line| line.contains("accept") || line.contains("drop")).collect();
     assert!(lines[lines.len() - 1].contains("comment \"orca "), "{forward}");

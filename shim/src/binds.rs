@@ -169,13 +169,14 @@ fn tree(mount: &MountView) -> Result<OwnedFd> {
         // Otherwise the container's mounts below this bind would propagate to the host.
         let propagation = if mount.is_private() { libc::MS_PRIVATE } else { libc::MS_SLAVE };
         set_attributes(&tree, libc::AT_RECURSIVE, libc::mount_attr { propagation, ..UNCHANGED })
-            .map_err(ShimError::io("part from the host", &mount.source))?;
+            .map_err(ShimError::io("set mount propagation on", &mount.source))?;
     }
     for (option, attribute) in ATTRIBUTES {
         for (option, flags) in [(option.to_owned(), 0), (format!("r{option}"), libc::AT_RECURSIVE)] {
             if mount.has(&option) {
                 let attributes = libc::mount_attr { attr_set: attribute, ..UNCHANGED };
-                set_attributes(&tree, flags, attributes).map_err(ShimError::io("restrict", &mount.source))?;
+                set_attributes(&tree, flags, attributes)
+                    .map_err(ShimError::io("set mount options on", &mount.source))?;
             }
         }
     }

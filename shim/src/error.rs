@@ -32,7 +32,7 @@ pub enum ShimError {
     Json { path: PathBuf, source: serde_json::Error },
     /// A file was written by a newer release.
     #[error(
-        "{file} has version {found}, this shim reads versions up to {known}; run it with the release that wrote it"
+        "{file} has version {found}, but this shim supports versions up to {known}; run it with the release that wrote it"
     )]
     SpecVersion {
         file: &'static str,
@@ -42,10 +42,10 @@ pub enum ShimError {
         known: u32,
     },
     /// Another shim holds the bundle's lock.
-    #[error("bundle {} belongs to a living shim; stop the container instead", .0.display())]
+    #[error("bundle {} is in use by a running shim; stop the container instead", .0.display())]
     Locked(PathBuf),
     /// The cgroup path is empty or could refer to a cgroup other than the container's.
-    #[error("cgroup path {} is refused: it must be absolute, without \"..\", and not a hierarchy's root", .0.display())]
+    #[error("invalid cgroup path {}: it must be absolute, must not contain \"..\" and must not be the root cgroup", .0.display())]
     CgroupPath(PathBuf),
     /// `shim.json` and `config.json` disagree.
     #[error("{key} is {spec} in shim.json but {config} in config.json")]
@@ -59,12 +59,12 @@ pub enum ShimError {
     },
     /// The configuration mounts the cgroup file system on a cgroup v1 host.
     #[error(
-        "config.json mounts cgroups at {0}: on cgroup v1 the container could write to them; leave the mount out on this host"
+        "config.json mounts cgroups at {0}, which the container could write to on cgroup v1; remove the mount on this host"
     )]
     CgroupMount(String),
     /// The requested `oom_score_adj` is lower than the shim is allowed to set.
     #[error(
-        "oom_score_adj {wanted} is below {current}, which needs CAP_SYS_RESOURCE that this host withholds; use {current} or more"
+        "cannot lower oom_score_adj from {current} to {wanted}: CAP_SYS_RESOURCE is not available on this host; use {current} or higher"
     )]
     OomScore {
         /// The value in `config.json`.
@@ -74,7 +74,7 @@ pub enum ShimError {
     },
     /// The snapshot has no layers, or too many.
     #[error(
-        "a snapshot of {0} layers cannot be mounted: overlayfs takes 1 to 500, including the init layer; squash the image"
+        "cannot mount a snapshot of {0} layers: overlayfs supports 1 to 500, including the init layer; squash the image"
     )]
     Layers(usize),
     /// The overlayfs mount failed.
@@ -86,7 +86,7 @@ pub enum ShimError {
     },
     /// The file system of a layer does not support idmapped mounts.
     #[error(
-        "cannot show {} to the container's users: {source}; its file system needs idmapped mounts, or run the container with --userns host",
+        "cannot create an idmapped mount of {}: {source}; use a file system that supports idmapped mounts, or run the container with --userns host",
         path.display()
     )]
     IdMapped {
@@ -96,7 +96,7 @@ pub enum ShimError {
     },
     /// The source of a bind with shared propagation is not on a shared mount.
     #[error(
-        "cannot share mounts below {} with the host: it is on mount {mount}, which is not a shared mount; `mount --make-shared {mount}` makes it one",
+        "cannot share mounts below {} with the host: it is on mount {mount}, which is not a shared mount; run `mount --make-shared {mount}`",
         path.display()
     )]
     NotShared {
@@ -107,7 +107,7 @@ pub enum ShimError {
     },
     /// A mount below a shared bind, which would propagate to the host.
     #[error(
-        "cannot share mounts below {target} with the host: the container has {within} mounted there, which would cover what the host has; use rslave, or mount it elsewhere"
+        "cannot share mounts below {target} with the host: the container has {within} mounted there, which would hide the host's files; use rslave, or move that mount to another path"
     )]
     WithinShared {
         /// The path of the shared bind inside the container.
@@ -155,7 +155,7 @@ pub enum ShimError {
         state: &'static str,
     },
     /// The container requires a node lease, and the lease is missing or has expired.
-    #[error("its node has no lease to run it: no manager of the cluster hears the node")]
+    #[error("the node has no lease to run this container: it cannot reach any cluster manager")]
     NoLease,
     /// A malformed message.
     #[error("malformed message: {0}")]
@@ -165,7 +165,7 @@ pub enum ShimError {
     Frame(#[from] model::shim::frame::FrameError),
     /// The client uses a different protocol version.
     #[error(
-        "client speaks shim protocol {client}, this shim speaks {shim}; use a client of the release that started the container"
+        "client uses shim protocol version {client}, but this shim uses version {shim}; use a client from the release that started the container"
     )]
     ProtocolVersion {
         /// The client's protocol version.
@@ -182,20 +182,20 @@ pub enum ShimError {
         why: &'static str,
     },
     /// An invalid signal number.
-    #[error("signal {0} does not exist; use 1 to 64")]
+    #[error("invalid signal {0}: expected 1 to 64")]
     Signal(i32),
     /// An unknown capability name.
-    #[error("capability {0:?} is not known; names look like CAP_NET_ADMIN")]
+    #[error("unknown capability {0:?}: expected a name such as CAP_NET_ADMIN")]
     Capability(String),
     /// Processes remain in the cgroup after SIGKILL.
-    #[error("cgroup {} cannot be emptied: {left} processes remain after SIGKILL (uninterruptible I/O?)", path.display())]
+    #[error("cannot empty cgroup {}: {left} processes remain after SIGKILL (they may be blocked in uninterruptible I/O)", path.display())]
     CgroupBusy {
         path: PathBuf,
         /// The number of remaining processes.
         left: usize,
     },
     /// An invalid device rule.
-    #[error("a device rule of config.json makes no sense: {0}")]
+    #[error("invalid device rule in config.json: {0}")]
     DeviceRule(String),
     /// The host lacks a required cgroup controller.
     #[error("cannot {action}: this host has no {controller} cgroup for the container")]

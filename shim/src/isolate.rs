@@ -49,11 +49,11 @@ pub fn leave_parent() -> Result<()> {
     let _ = rustix::process::setsid();
     nix::sys::prctl::set_child_subreaper(true).map_err(ShimError::system("become subreaper"))?;
     // Processes in a container that the shim joins must not be able to trace the shim or open its file descriptors.
-    nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("become undumpable"))?;
+    nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("clear the dumpable flag"))?;
     // A container that configures neither would otherwise inherit the daemon's supplementary groups and umask.
     nix::unistd::setgroups(&[]).map_err(ShimError::system("drop supplementary groups"))?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
-    unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("make a mount namespace"))?;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("create a mount namespace"))?;
     let propagation = MsFlags::MS_REC | MsFlags::MS_SLAVE;
     mount(None::<&str>, "/", None::<&str>, propagation, None::<&str>)
         .map_err(ShimError::system("make mounts private"))?;

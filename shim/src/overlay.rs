@@ -33,7 +33,7 @@ pub fn mount_snapshot(
     if snapshot.lower.is_empty() || snapshot.lower.len() > MAX_LAYERS {
         return Err(ShimError::Layers(snapshot.lower.len()));
     }
-    std::fs::create_dir_all(target).map_err(ShimError::io("make", target))?;
+    std::fs::create_dir_all(target).map_err(ShimError::io("create", target))?;
     if snapshot.volatile {
         // overlayfs refuses to mount a volatile layer again until this marker from the previous run is removed.
         let _ = std::fs::remove_dir_all(snapshot.work.join("work/incompat/volatile"));
@@ -47,7 +47,7 @@ pub fn mount_snapshot(
         .mount(target, label, snapshot.volatile);
     };
     let place = users.stage().join("layers");
-    std::fs::create_dir_all(&place).map_err(ShimError::io("make", &place))?;
+    std::fs::create_dir_all(&place).map_err(ShimError::io("create", &place))?;
     let layers = Layers::idmapped(snapshot, users, &place)?;
     // overlayfs creates its internal files with the credentials of the process that mounted it.
     let mounted = users.as_root(|| layers.mount(target, label, snapshot.volatile));

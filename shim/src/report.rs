@@ -42,7 +42,7 @@ pub struct Reader {
 /// Creates an error pipe. The shim must drop the write end once the child process has inherited it.
 pub fn channel() -> Result<(Reader, OwnedFd)> {
     let (read, write) =
-        pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).map_err(ShimError::system("make a pipe"))?;
+        pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).map_err(ShimError::system("create a pipe"))?;
     Ok((Reader { fd: read.into(), text: Vec::new() }, write))
 }
 

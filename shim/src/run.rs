@@ -175,7 +175,7 @@ fn runtime(
     if let Some(key) = ["root", "process", "linux"].into_iter().find(|key| !config[key].is_object()) {
         return Err(ShimError::Runtime {
             action: "create",
-            message: format!("{key} of {CONFIG_FILE} is not an object"),
+            message: format!("{key} in {CONFIG_FILE} is not an object"),
         });
     }
     let mut env = view.env().to_vec();
@@ -196,9 +196,9 @@ fn runtime(
             .map_err(|error| ShimError::Json { path: source, source: error })?;
         Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), first, template))
     };
-    std::fs::create_dir_all(state_dir).map_err(ShimError::io("make", state_dir))?;
+    std::fs::create_dir_all(state_dir).map_err(ShimError::io("create", state_dir))?;
     // The environment may hold secrets.
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(ShimError::io("make", &dir))?;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(ShimError::io("create", &dir))?;
     let path = dir.join(CONFIG_FILE);
     std::fs::write(&path, config.to_string()).map_err(ShimError::io("write", &path))?;
     Ok(runtime)

@@ -91,7 +91,7 @@ fn read_only_mount(executable: &Path) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mount = open_tree(CWD, executable, flags).map_err(ShimError::io("mount", executable))?;
     set_attributes(&mount, 0, libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, ..UNCHANGED })
-        .map_err(ShimError::io("make a read-only mount of", executable))?;
+        .map_err(ShimError::io("create a read-only mount of", executable))?;
     Ok(mount)
 }
 
@@ -111,7 +111,7 @@ fn create_memory_file() -> Result<Option<OwnedFd>> {
             error if error.raw_os_error() == Some(libc::EACCES) => return Ok(None),
             // Kernels that do not support MFD_EXEC create executable memfds by default.
             error if error.raw_os_error() == Some(libc::EINVAL) && flags != base => {}
-            error => return Err(ShimError::system("make a memory file")(error)),
+            error => return Err(ShimError::system("create a memfd")(error)),
         }
     }
     Ok(None)

@@ -108,7 +108,7 @@ impl Supervisor {
     /// Fails if the process has run out of file descriptors.
     pub fn new(parts: Parts, launched: Launched, io: ContainerIo) -> Result<Self> {
         let signals = SignalFd::with_flags(&isolate::blocked_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
-            .map_err(ShimError::system("open a signal descriptor"))?;
+            .map_err(ShimError::system("create a signalfd"))?;
         let (output, input) = streams::connect(io, launched.terminal, parts.spec.terminal_size)?;
         let lease = parts.spec.lease.clone().map(lease::Watch::new).transpose()?;
         Ok(Self {
@@ -231,8 +231,8 @@ impl Supervisor {
 
     fn wrong_state(&self, action: &'static str) -> ShimError {
         let state = match self.phase {
-            Phase::Created => "created, not started",
-            Phase::Starting => "just starting",
+            Phase::Created => "created but not started",
+            Phase::Starting => "still starting",
             Phase::Running if self.paused => "paused",
             Phase::Running => "running",
             Phase::Ended => "stopped",

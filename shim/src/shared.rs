@@ -37,7 +37,9 @@ impl Donors {
     /// Fails if one of the processes has exited.
     pub fn confirm(&self) -> Result<()> {
         let mut polled: Vec<PollFd<'_>> = self.0.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)).collect();
-        match poll(&mut polled, PollTimeout::ZERO).map_err(ShimError::system("look at the other container"))? {
+        match poll(&mut polled, PollTimeout::ZERO)
+            .map_err(ShimError::system("check that the other container is still running"))?
+        {
             0 => Ok(()),
             _ => Err(gone()),
         }
@@ -45,7 +47,8 @@ impl Donors {
 }
 
 fn gone() -> ShimError {
-    let message = "the container whose namespaces it is to share has just ended: start that one first".to_owned();
+    let message =
+        "cannot join the namespaces of another container: it has just exited; start that container first".to_owned();
     ShimError::Process { class: ErrorClass::Runtime, message }
 }
 
@@ -73,9 +76,10 @@ pub fn among_mounts_of<T>(pid: i32, work: impl FnOnce() -> Result<T>) -> Result<
     let path = format!("/proc/{pid}/ns/mnt");
     let theirs = File::open(&path).map_err(ShimError::io("open", &path))?;
     let own = File::open("/proc/self/ns/mnt").map_err(ShimError::io("open", "/proc/self/ns/mnt"))?;
-    setns(theirs.as_fd(), CloneFlags::CLONE_NEWNS).map_err(ShimError::system("enter the other mount namespace"))?;
+    setns(theirs.as_fd(), CloneFlags::CLONE_NEWNS)
+        .map_err(ShimError::system("enter the container's mount namespace"))?;
     let done = work();
-    setns(own.as_fd(), CloneFlags::CLONE_NEWNS).map_err(ShimError::system("return to the own mount namespace"))?;
+    setns(own.as_fd(), CloneFlags::CLONE_NEWNS).map_err(ShimError::system("return to the shim's mount namespace"))?;
     done
 }
 
@@ -87,10 +91,10 @@ pub fn among_mounts_of<T>(pid: i32, work: impl FnOnce() -> Result<T>) -> Result<
 /// # Errors
 /// Fails if the other container has exited or has no `/dev/shm`.
 pub fn mount_shm(shared: &SharedShm) -> Result<()> {
-    std::fs::create_dir_all(&shared.target).map_err(ShimError::io("make", &shared.target))?;
+    std::fs::create_dir_all(&shared.target).map_err(ShimError::io("create", &shared.target))?;
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_SYMLINK_NOFOLLOW;
     let tree = among_mounts_of(shared.pid, || {
-        open_tree(rustix::fs::CWD, SHM, flags).map_err(ShimError::io("take the other container's", Path::new(SHM)))
+        open_tree(rustix::fs::CWD, SHM, flags).map_err(ShimError::io("clone the other container's", Path::new(SHM)))
     })?;
     let into = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     move_mount(&tree, "", rustix::fs::CWD, &shared.target, into).map_err(ShimError::io("mount", &shared.target))
@@ -112,7 +116,7 @@ mod tests {
         assert!(Donors::hold(&[another]).is_err());
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(held.confirm().unwrap_err().to_string().contains("just ended"));
+        assert!(held.confirm().unwrap_err().to_string().contains("just exited"));
         assert!(Donors::hold(&[donor]).is_err());
     }
 }

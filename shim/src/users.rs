@@ -41,7 +41,7 @@ fn attach(tree: &OwnedFd, target: &Path) -> Result<()> {
         FileType::Directory => std::fs::create_dir(target),
         _ => File::create(target).map(drop),
     };
-    made.map_err(ShimError::io("make", target))?;
+    made.map_err(ShimError::io("create", target))?;
     let into = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     move_mount(tree, "", rustix::fs::CWD, target, into).map_err(ShimError::io("mount", target))
 }
@@ -98,10 +98,10 @@ impl<'a> Namespace<'a> {
         let before = rustix::thread::capabilities(None).map_err(ShimError::system("read capabilities"))?;
         set_file_owner(uid, gid);
         let done = rustix::thread::set_capabilities(None, before)
-            .map_err(ShimError::system("keep capabilities"))
+            .map_err(ShimError::system("restore capabilities"))
             .and_then(|()| work());
         set_file_owner(0, 0);
-        rustix::thread::set_capabilities(None, before).map_err(ShimError::system("keep capabilities"))?;
+        rustix::thread::set_capabilities(None, before).map_err(ShimError::system("restore capabilities"))?;
         done
     }
 }
@@ -118,7 +118,7 @@ fn set_file_owner(uid: u32, gid: u32) {
 
 /// Mounts an empty tmpfs on the staging directory in the shim's mount namespace.
 pub fn make_stage(users: &Users) -> Result<()> {
-    std::fs::create_dir_all(&users.stage).map_err(ShimError::io("make", &users.stage))?;
+    std::fs::create_dir_all(&users.stage).map_err(ShimError::io("create", &users.stage))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("orca-stage"), &users.stage, Some("tmpfs"), flags, Some("mode=0755,size=4m"))
         .map_err(ShimError::io("mount a tmpfs on", &users.stage))
@@ -134,10 +134,10 @@ pub fn fill_stage(users: &Users, namespace: &Namespace<'_>) -> Result<()> {
 
 fn stage(bind: &StagedBind, namespace: &Namespace<'_>) -> Result<()> {
     if let Some(parent) = bind.target.parent() {
-        std::fs::create_dir_all(parent).map_err(ShimError::io("make", parent))?;
+        std::fs::create_dir_all(parent).map_err(ShimError::io("create", parent))?;
     }
     if bind.namespace {
-        File::create(&bind.target).map_err(ShimError::io("make", &bind.target))?;
+        File::create(&bind.target).map_err(ShimError::io("create", &bind.target))?;
         let flags = MsFlags::MS_BIND;
         return mount(Some(&bind.source), &bind.target, None::<&str>, flags, None::<&str>)
             .map_err(ShimError::io("bind", &bind.source));
@@ -178,7 +178,7 @@ fn given_away(bind: &StagedBind, namespace: &Namespace<'_>) -> Result<OwnedFd> {
 /// `/dev/stdout`.
 pub fn give_pipes(streams: [&OwnedFd; 3], uid: u32) -> Result<()> {
     for stream in streams {
-        let fault = ShimError::system("give a pipe to the container's user");
+        let fault = ShimError::system("change the owner of a pipe to the container's user");
         let status = rustix::fs::fstat(stream).map_err(ShimError::system("inspect a pipe"))?;
         if FileType::from_raw_mode(status.st_mode) == FileType::Fifo && status.st_uid != uid {
             std::os::unix::fs::fchown(stream.as_fd(), Some(uid), None).map_err(fault)?;

@@ -67,7 +67,7 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
     let mut sandbox = Sandbox::new(&["true"]);
     sandbox.spec.start_immediately = false;
     sandbox.config["process"]["user"] = json!({"uid": 33, "gid": 34});
-    let Report::Created { pid, .. } = sandbox.launch() else { panic!("it was not created") };
+    let Report::Created { pid, .. } = sandbox.launch() else { panic!("expected the container to be created") };
     let links = |pid: i64| -> Vec<String> {
         let entries = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
         let own = entries.filter(|entry| entry.file_name() != "0").filter_map(|entry| fs::read_link(entry.path()).ok());
@@ -90,7 +90,7 @@ fn process_entering_a_pid_namespace_cannot_be_inspected() {
     let mut joining = Sandbox::new(&["sleep", "1000"]);
     joining.spec.start_immediately = false;
     joining.config["linux"]["namespaces"][0] = json!({"type": "pid", "path": format!("/proc/{init}/ns/pid")});
-    let Report::Created { pid, .. } = joining.launch() else { panic!("it was not created") };
+    let Report::Created { pid, .. } = joining.launch() else { panic!("expected the container to be created") };
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let inner = status.lines().find(|line| line.starts_with("NSpid:")).unwrap().rsplit('\t').next().unwrap();
     let inspect = || {
@@ -113,7 +113,7 @@ fn security_label_is_only_written_to_procfs() {
     fs::write(fake.join("exec"), "").unwrap();
     sandbox.config["mounts"].as_array_mut().unwrap().remove(0);
     sandbox.config["process"]["selinuxLabel"] = json!("system_u:system_r:container_t:s0");
-    let Report::Failed(failure) = sandbox.launch() else { panic!("it was created") };
+    let Report::Failed(failure) = sandbox.launch() else { panic!("expected container creation to fail") };
     assert_eq!(failure.class, ErrorClass::Runtime);
     assert!(failure.message.contains("/proc is not procfs"), "{failure:?}");
     assert!(!sandbox.path().join("upper/proc/thread-self/attr/exec").exists());

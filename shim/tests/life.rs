@@ -23,7 +23,7 @@ fn output_and_exit_code_are_kept_and_nothing_else_is_left() {
     for gone in ["state", SOCKET_FILE, ERROR_FILE, SHIM_LOG_FILE, ".exit.json.tmp"] {
         assert!(
             !sandbox.path().join(gone).exists(),
-            "{gone} is left: {:?}",
+            "{gone} was not removed: {:?}",
             fs::read_to_string(sandbox.path().join(gone))
         );
     }
@@ -76,7 +76,7 @@ fn a_created_container_can_be_killed() {
 
 #[track_caller]
 fn refused(mut sandbox: Sandbox, class: ErrorClass, code: i32, text: &str) {
-    let Report::Failed(failure) = sandbox.launch() else { panic!("it was made") };
+    let Report::Failed(failure) = sandbox.launch() else { panic!("expected container creation to fail") };
     assert_eq!(failure.class, class, "{failure:?}");
     assert!(failure.message.contains(text), "{failure:?}");
     assert_eq!(sandbox.wait(), code);
@@ -84,7 +84,7 @@ fn refused(mut sandbox: Sandbox, class: ErrorClass, code: i32, text: &str) {
     assert_eq!(left, failure);
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());
     for gone in ["state", SOCKET_FILE, EXIT_FILE] {
-        assert!(!sandbox.path().join(gone).exists(), "{gone} is left");
+        assert!(!sandbox.path().join(gone).exists(), "{gone} was not removed");
     }
 }
 
@@ -123,7 +123,7 @@ fn bundles_that_contradict_themselves_are_refused() {
 
 #[track_caller]
 fn refused_early(mut sandbox: Sandbox, text: &str) {
-    let Report::Failed(failure) = sandbox.launch() else { panic!("it was made") };
+    let Report::Failed(failure) = sandbox.launch() else { panic!("expected container creation to fail") };
     assert_eq!(failure.class, ErrorClass::InvalidBundle);
     assert!(failure.message.contains(text), "{failure:?}");
     assert_eq!(sandbox.wait(), 125);
@@ -208,7 +208,7 @@ fn the_shim_is_one_small_thread_that_outlives_its_parent() {
         .spawn()
         .unwrap();
     let report = sandbox.path().join("report");
-    until("the report comes", || fs::read_to_string(&report).is_ok_and(|text| text.ends_with('\n')));
+    until("the shim writes its report", || fs::read_to_string(&report).is_ok_and(|text| text.ends_with('\n')));
     let shim = fs::read_dir("/proc")
         .unwrap()
         .flatten()
@@ -224,10 +224,10 @@ fn the_shim_is_one_small_thread_that_outlives_its_parent() {
     // SAFETY: kill(2) takes plain integers. It targets the process group of this test's child.
     unsafe { libc::kill(-i32::try_from(daemon.id()).unwrap(), libc::SIGKILL) };
     daemon.wait().unwrap();
-    until("the record comes", || sandbox.path().join(EXIT_FILE).exists());
+    until("the exit record is written", || sandbox.path().join(EXIT_FILE).exists());
     assert_eq!(sandbox.record().exit_code, 5);
     assert_eq!(sandbox.output(), "survived\n");
-    until("the shim ends", || !sandbox.path().join(SOCKET_FILE).exists());
+    until("the shim exits", || !sandbox.path().join(SOCKET_FILE).exists());
 }
 
 /// Returns the current boot time plus `after`. Leases use the boot-time clock.
@@ -253,7 +253,7 @@ fn a_container_does_not_outlive_its_nodes_lease() {
     assert_eq!(sandbox.wait(), 0);
     let end = boottime(Duration::ZERO);
     assert_eq!((sandbox.record().exit_code, sandbox.output().as_str()), (137, "began\n"));
-    assert!(end >= until + grace, "it ended {:?} too early", until + grace - end);
+    assert!(end >= until + grace, "the container was killed {:?} too early", until + grace - end);
     // Without a lease, the container does not start.
     fs::remove_file(&file).unwrap();
     sandbox.spec.start_immediately = false;
@@ -276,7 +276,7 @@ fn a_killed_shim_is_cleaned_up_after() {
             .unwrap()
     };
     let refused = cleanup(&sandbox);
-    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("living shim"));
+    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("running shim"));
     sandbox.kill_shim();
     let done = cleanup(&sandbox);
     assert!(done.status.success(), "{done:?}");

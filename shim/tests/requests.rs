@@ -124,7 +124,7 @@ fn an_exec_outlives_its_client_or_not_as_asked() {
     assert!(matches!(other.ask(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     assert_eq!(execs(), 2);
     drop((client, other));
-    until("the one that should die does", || execs() == 1);
+    until("the exec with kill_on_disconnect is killed", || execs() == 1);
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(execs(), 1);
 }
@@ -157,7 +157,7 @@ fn pausing_stops_and_a_kill_still_works() {
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(sandbox.output(), before);
     assert_eq!(client.ask(&Request::Resume), Reply::Ok);
-    until("it goes on", || sandbox.output().len() > before.len());
+    until("the output resumes", || sandbox.output().len() > before.len());
     assert_eq!(client.ask(&Request::Pause), Reply::Ok);
     assert_eq!(client.ask(&Request::Kill { signal: 9, all: false }), Reply::Ok);
     sandbox.wait();

@@ -18,7 +18,7 @@ fn every_line_is_kept_once() {
     assert_eq!(sandbox.run().exit_code, 0);
     let took = begin.elapsed();
     let expected: String = (1..=300_000).map(|number| format!("{number}\n")).collect();
-    assert!(sandbox.output() == expected, "lines are lost, doubled or out of order");
+    assert!(sandbox.output() == expected, "lines are missing, duplicated or out of order");
     assert!(took < Duration::from_secs(20), "{took:?}");
 }
 
@@ -170,5 +170,5 @@ fn an_idle_shim_is_small() {
     };
     // All shims share the executable's pages, so only private memory counts.
     let own = private("Private_Dirty:");
-    assert!(own <= 1024, "{own} KiB of its own: {rollup}");
+    assert!(own <= 1024, "the shim uses {own} KiB of private memory: {rollup}");
 }

@@ -139,7 +139,7 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
                 separator => whole.split(separator).collect(),
             };
             if parts.len() > PIECES_MAX {
-                return Err(format!("more than {PIECES_MAX} pieces"));
+                return Err(format!("the result has more than {PIECES_MAX} substrings"));
             }
             Value::List(parts.into_iter().map(|part| Value::Text(part.to_owned())).collect())
         }
@@ -167,7 +167,7 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
             };
             Value::Text(String::from_utf8_lossy(&whole.as_bytes()[..count.min(whole.len())]).into_owned())
         }
-        _ => return Err("its arguments are of the wrong types".into()),
+        _ => return Err("wrong argument types".into()),
     })
 }
 

@@ -61,7 +61,7 @@ fn what_inspect_says_of_missing_fields() {
         r#"ERROR template: :1:8: executing "" at <.State.Nope>: map has no entry for key "Nope""#
     );
     assert_eq!(say("{{.Labels.nope}}"), "<no value>");
-    assert_eq!(say("{{.Id}}"), say("{{.ID}}"), "Go's name of a field and that in JSON");
+    assert_eq!(say("{{.Id}}"), say("{{.ID}}"), "Go and JSON field names must both work");
     assert!(say("{{.ID.More}}").ends_with("can't evaluate field More in type interface {}"));
 }
 
@@ -153,7 +153,7 @@ fn no_loop_and_no_value_is_without_end() {
         (deep, "maximum template depth"),
         ("{{$x := \"x\"}}{{range 60}}{{$x = print $x $x}}{{end}}".to_owned(), "maximum work"),
         (format!("{long}{{{{len (print{})}}}}", " $x".repeat(1000)), "maximum work"),
-        (format!("{long}{{{{len (split $x \"\")}}}}"), "pieces"),
+        (format!("{long}{{{{len (split $x \"\")}}}}"), "substrings"),
         (format!("{long}{{{{len (join (split \"{}\" \",\") $x)}}}}", ",".repeat(1000)), "too long"),
         (format!("{{{{len (printf \"{}\"{})}}}}", "%999999d".repeat(1000), " 1".repeat(1000)), "maximum work"),
     ] {

@@ -66,23 +66,25 @@ pub fn limits(block_io: &BlockIo, host: &Host, numbers: &DeviceNumbers) -> Resul
 
 fn weight(block_io: &BlockIo, host: &Host) -> Result<Option<u16>> {
     match block_io.weight.filter(|weight| *weight > 0) {
-        Some(weight) if !(10..=1000).contains(&weight) => Err(refused("blkio weight", weight, "it is from 10 to 1000")),
+        Some(weight) if !(10..=1000).contains(&weight) => {
+            Err(refused("blkio weight", weight, "expected a value from 10 to 1000"))
+        }
         Some(weight) if host.io_weight.is_none() => {
-            Err(refused("blkio weight", weight, "this kernel has no scheduler that heeds weights (BFQ)"))
+            Err(refused("blkio weight", weight, "this kernel has no I/O scheduler that supports weights (BFQ)"))
         }
         weight => Ok(weight),
     }
 }
 
 fn number(path: &str, numbers: &DeviceNumbers) -> Result<(i64, i64)> {
-    numbers.get(path).copied().ok_or_else(|| refused("block device", path, "it is not there"))
+    numbers.get(path).copied().ok_or_else(|| refused("block device", path, "no such device"))
 }
 
 fn throttles(rates: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxThrottleDevice>> {
     let throttle = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         if limit.rate == 0 {
-            return Err(refused("block I/O limit", &limit.path, "its rate must not be 0"));
+            return Err(refused("block I/O limit", &limit.path, "the rate must not be 0"));
         }
         Ok(LinuxThrottleDeviceBuilder::default().major(major).minor(minor).rate(limit.rate).build()?)
     };
@@ -93,9 +95,14 @@ fn weights(weights: &[DeviceRate], host: &Host, numbers: &DeviceNumbers) -> Resu
     let weight = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         let weight = u16::try_from(limit.rate).ok().filter(|weight| (10..=1000).contains(weight));
-        let weight = weight.ok_or_else(|| refused("blkio weight of a device", limit.rate, "it is from 10 to 1000"))?;
+        let weight =
+            weight.ok_or_else(|| refused("per-device blkio weight", limit.rate, "expected a value from 10 to 1000"))?;
         if host.io_weight.is_none() {
-            return Err(refused("blkio weight of a device", weight, "this kernel has no scheduler that heeds weights"));
+            return Err(refused(
+                "per-device blkio weight",
+                weight,
+                "this kernel has no I/O scheduler that supports weights",
+            ));
         }
         Ok(LinuxWeightDeviceBuilder::default().major(major).minor(minor).weight(weight).build()?)
     };

@@ -91,7 +91,10 @@ pub fn of(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSe
     };
     for name in add.iter().filter(|name| **name != "ALL") {
         if !host.contains(name) {
-            return Err(Error::Capability { name: (*name).into(), reason: "this node does not have it to give" });
+            return Err(Error::Capability {
+                name: (*name).into(),
+                reason: "the daemon on this node does not have this capability",
+            });
         }
         set.insert(name);
     }
@@ -112,10 +115,7 @@ fn name(text: &str) -> Result<&'static str, Error> {
         return Ok("ALL");
     }
     let known = ALL.into_iter().find(|known| *known == bare);
-    known.ok_or_else(|| Error::Capability {
-        name: text.chars().take(40).collect(),
-        reason: "there is none of that name",
-    })
+    known.ok_or_else(|| Error::Capability { name: text.chars().take(40).collect(), reason: "unknown capability" })
 }
 
 #[cfg(test)]

@@ -50,7 +50,8 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result
             && let Some(option) = options.iter().find(|option| NOT_PASSED_ON.contains(&option.as_str()))
             && matches!(spec.runtime.as_deref(), None | Some(super::BUILT_IN_RUNTIME))
         {
-            let reason = "the built-in runtime does not set it: use a volume with type=tmpfs, or another runtime";
+            let reason =
+                "the built-in runtime does not support this option: use a volume with type=tmpfs, or another runtime";
             return Err(refused("tmpfs option", option, reason));
         }
     }
@@ -63,7 +64,7 @@ pub fn oom_score(spec: &ContainerSpec, host: &Host) -> Result<()> {
             Err(Error::OomScore { wanted, current: host.oom_score_adj })
         }
         Some(wanted) if !(-1000..=1000).contains(&wanted) => {
-            Err(refused("oom_score_adj", wanted, "it is from -1000 to 1000"))
+            Err(refused("oom_score_adj", wanted, "expected a value from -1000 to 1000"))
         }
         _ => Ok(()),
     }
@@ -73,14 +74,14 @@ fn namespaces(spec: &ContainerSpec) -> Result<()> {
     if spec.uts == NamespaceMode::Host {
         for (key, value) in [("hostname", &spec.hostname), ("domainname", &spec.domainname)] {
             if let Some(value) = value {
-                return Err(refused(key, value, "with the host's UTS namespace it would be the host's"));
+                return Err(refused(key, value, "this option cannot be combined with the host's UTS namespace"));
             }
         }
     }
     let own_shm = matches!(spec.ipc, IpcMode::Private | IpcMode::Shareable);
     match spec.shm_size {
         Some(size) if !own_shm => {
-            Err(refused("shm_size", size, format!("with ipc {} the container has no /dev/shm of its own", spec.ipc)))
+            Err(refused("shm_size", size, format!("a container with ipc {} has no private /dev/shm", spec.ipc)))
         }
         _ => Ok(()),
     }
@@ -105,16 +106,20 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         let is_ipc = IPC_PARAMETERS.contains(&dotted.as_str()) || dotted.starts_with("fs.mqueue.");
         let is_net = dotted.starts_with("net.");
         if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
-            return Err(refused("sysctl", name, format!("with ipc {} it would be another's", spec.ipc)));
+            return Err(refused(
+                "sysctl",
+                name,
+                format!("with ipc {} it would change a shared IPC namespace", spec.ipc),
+            ));
         }
         if is_net && *network == NetworkMode::Host {
-            return Err(refused("sysctl", name, "with the host's network it would be the host's"));
+            return Err(refused("sysctl", name, "with host networking it would change the host's setting"));
         }
         if dotted == "kernel.domainname" {
-            return Err(refused("sysctl", name, "use domainname"));
+            return Err(refused("sysctl", name, "use the domainname option instead"));
         }
         if !is_ipc && !is_net {
-            return Err(refused("sysctl", name, "it is not in a namespace: the whole host would have it"));
+            return Err(refused("sysctl", name, "it is not namespaced and would affect the whole host"));
         }
     }
     Ok(())
@@ -134,19 +139,24 @@ fn security(spec: &ContainerSpec, host: &Host) -> Result<()> {
         }
         // The label is embedded in mount options, so restrict its characters.
         if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
-            return Err(refused("label", label, format!("{odd:?} is in no label")));
+            return Err(refused("label", label, format!("{odd:?} is not allowed in an SELinux label")));
         }
         if spec.privileged {
-            let reason = "a privileged container is not confined by SELinux: leave one of both out";
+            let reason =
+                "a privileged container is not confined by SELinux: remove either the label or privileged mode";
             return Err(refused("label", label, reason));
         }
     }
     if security.writable_cgroups {
         let reason = match () {
-            () if !host.unified_cgroups => "this node has cgroup v1, where it would reach those of others",
-            () if spec.cgroupns == CgroupnsMode::Host => "with the host's cgroup namespace it would be the host's",
+            () if !host.unified_cgroups => {
+                "this node uses cgroup v1, where the container could modify other containers' cgroups"
+            }
+            () if spec.cgroupns == CgroupnsMode::Host => {
+                "in the host's cgroup namespace, the container could modify the host's cgroups"
+            }
             () if users::mapped(spec, host).is_some() => {
-                "the container's root has no rights in it: run it with --userns host"
+                "the remapped root user cannot write to the cgroup: run the container with --userns host"
             }
             () => "",
         };
@@ -167,7 +177,11 @@ fn security(spec: &ContainerSpec, host: &Host) -> Result<()> {
 fn cgroup_parent(parent: &str) -> Result<()> {
     let mut parts = parent.split('/').filter(|part| !part.is_empty()).peekable();
     if parts.peek().is_none() || parts.any(|part| matches!(part, "." | "..")) {
-        return Err(refused("cgroup_parent", parent, "it must name a cgroup, without .. and not a hierarchy's root"));
+        return Err(refused(
+            "cgroup_parent",
+            parent,
+            "expected a cgroup path below the hierarchy root, without . or .. components",
+        ));
     }
     Ok(())
 }
@@ -178,7 +192,8 @@ fn runtime(name: &str, host: &Host) -> Result<()> {
     }
     let known: BTreeSet<&str> = host.runtimes.iter().map(String::as_str).chain([super::BUILT_IN_RUNTIME]).collect();
     let known: Vec<&str> = known.into_iter().collect();
-    let reason = format!("the node has {}; orca daemon --add-runtime NAME=PATH makes others known", known.join(", "));
+    let reason =
+        format!("available runtimes: {}; register others with orca daemon --add-runtime NAME=PATH", known.join(", "));
     Err(refused("runtime", name, reason))
 }
 
@@ -189,7 +204,7 @@ pub fn may_join_ipc(name: &str, donor: &IpcMode) -> Result<()> {
         _ => Err(refused(
             "ipc",
             format!("container:{name}"),
-            "that container keeps its own: run it with --ipc shareable",
+            "that container's IPC namespace is not shareable: run it with --ipc shareable",
         )),
     }
 }

@@ -92,8 +92,9 @@ pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
     let refused = || Error::Spec {
         key: "device cgroup rule",
         value: text.into(),
-        reason: "expected a, b or c, MAJOR:MINOR (either may be *), and some of r, w, m, such as \"c 189:* rwm\""
-            .into(),
+        reason:
+            "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\""
+                .into(),
     };
     let mut words = text.split(' ');
     let (Some(kind), Some(numbers), Some(access), None) = (words.next(), words.next(), words.next(), words.next())

@@ -76,7 +76,7 @@ fn cpu(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::runtime::Li
     if limits.cpu_rt_period.is_some() || limits.cpu_rt_runtime.is_some() {
         if !host.realtime_cpu {
             let value = limits.cpu_rt_runtime.unwrap_or_default();
-            return Err(refused("cpu_rt", value, "this kernel does not limit real-time CPU time for cgroups"));
+            return Err(refused("cpu_rt", value, "this kernel does not support real-time CPU limits for cgroups"));
         }
         time = true;
         if let Some(period) = limits.cpu_rt_period {
@@ -109,26 +109,26 @@ fn quota(limits: &Limits, host: &Host) -> Result<Option<(Option<i64>, u64)>> {
     if let Some(nano_cpus) = limits.nano_cpus.filter(|nano_cpus| *nano_cpus > 0) {
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
-            let (value, reason) = (show_cpus(nano_cpus), format!("the node has {online}"));
+            let (value, reason) = (show_cpus(nano_cpus), format!("the node has {online} CPU(s)"));
             return Err(Error::Spec { key: "cpus", value, reason });
         }
         if period.is_some() || quota.is_some() {
             return Err(refused(
                 "cpus",
                 show_cpus(nano_cpus),
-                "it says the same as cpu_period and cpu_quota: give one of them",
+                "cpus conflicts with cpu_period and cpu_quota: set only one of them",
             ));
         }
         let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
         let quota = i64::try_from(quota).ok().filter(|quota| *quota >= 1000);
-        let quota = quota.ok_or_else(|| refused("cpus", show_cpus(nano_cpus), "the least is 0.01 CPUs"))?;
+        let quota = quota.ok_or_else(|| refused("cpus", show_cpus(nano_cpus), "the minimum is 0.01 CPUs"))?;
         return Ok(Some((Some(quota), CPU_PERIOD)));
     }
     if let Some(period) = period.filter(|period| !(1000..=1_000_000).contains(period)) {
-        return Err(refused("cpu_period", period, "it is from 1000 to 1000000 microseconds"));
+        return Err(refused("cpu_period", period, "expected a value from 1000 to 1000000 microseconds"));
     }
     if let Some(quota) = quota.filter(|quota| *quota != -1 && *quota < 1000) {
-        return Err(refused("cpu_quota", quota, "the least is 1000 microseconds; -1 is no limit"));
+        return Err(refused("cpu_quota", quota, "the minimum is 1000 microseconds, or -1 for no limit"));
     }
     Ok((period.is_some() || quota.is_some()).then(|| (quota, period.unwrap_or(CPU_PERIOD))))
 }
@@ -141,9 +141,9 @@ fn show_cpus(nano_cpus: u64) -> String {
 
 /// Checks that `text` is a list such as `0-2,4` and that all its members are in `online`.
 fn checked_set(key: &'static str, text: &str, online: &BTreeSet<u32>) -> Result<String> {
-    let wanted = parse_set(text).ok_or_else(|| refused(key, text, "it is not a list such as 0-2,4"))?;
+    let wanted = parse_set(text).ok_or_else(|| refused(key, text, "expected a list such as 0-2,4"))?;
     if !wanted.is_subset(online) {
-        let reason = format!("the node has {}", show_set(online));
+        let reason = format!("available on this node: {}", show_set(online));
         return Err(Error::Spec { key, value: text.into(), reason });
     }
     Ok(text.to_owned())
@@ -174,16 +174,16 @@ fn memory(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::runtime:
     let mut memory = memory_limit(spec, host)?;
     if let Some(swappiness) = limits.memory_swappiness {
         if host.unified_cgroups {
-            return Err(refused("memory_swappiness", swappiness, "cgroup v2 has no such thing"));
+            return Err(refused("memory_swappiness", swappiness, "not supported on cgroup v2"));
         }
         if swappiness > 100 {
-            return Err(refused("memory_swappiness", swappiness, "it is from 0 to 100"));
+            return Err(refused("memory_swappiness", swappiness, "expected a value from 0 to 100"));
         }
         memory.get_or_insert_default().set_swappiness(Some(swappiness));
     }
     if limits.oom_kill_disable {
         if host.unified_cgroups {
-            return Err(refused("oom_kill_disable", true, "cgroup v2 has no such thing"));
+            return Err(refused("oom_kill_disable", true, "not supported on cgroup v2"));
         }
         memory.get_or_insert_default().set_disable_oom_killer(Some(true));
     }
@@ -201,7 +201,7 @@ fn memory_limit(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::ru
         return Ok(if reserved == 0 { None } else { Some(only_reserved.build()?) });
     };
     if limit < MEMORY_MIN {
-        return Err(refused("memory", limit, "the least is 6 MiB"));
+        return Err(refused("memory", limit, "the minimum is 6 MiB"));
     }
     let bytes = i64::try_from(limit).map_err(|_| refused("memory", limit, "it is too large"))?;
     let mut memory = LinuxMemoryBuilder::default().limit(bytes);
@@ -217,11 +217,15 @@ fn memory_limit(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::ru
             return Err(refused(
                 "memory_swap",
                 swap,
-                "it counts memory and swap together, so it can't be less than memory",
+                "it includes both memory and swap, so it must be at least the memory limit",
             ));
         }
         Some(swap) if !host.swap_accounting => {
-            return Err(refused("memory_swap", swap, "this kernel does not count swap; boot it with swapaccount=1"));
+            return Err(refused(
+                "memory_swap",
+                swap,
+                "swap accounting is disabled in this kernel; boot it with swapaccount=1",
+            ));
         }
         Some(swap) => memory = memory.swap(swap),
         None if host.swap_accounting => memory = memory.swap(bytes.saturating_mul(2)),
@@ -233,14 +237,15 @@ fn memory_limit(spec: &ContainerSpec, host: &Host) -> Result<Option<oci_spec::ru
 /// Returns the process's rlimits. Limits that the spec does not set are inherited from the daemon.
 pub fn process_limits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
-        let kind = kind(name).ok_or_else(|| refused("ulimit", name, "there is none of that name"))?;
+        let kind = kind(name).ok_or_else(|| refused("ulimit", name, "unknown ulimit name"))?;
         let bound = |value: i64| match value {
             -1 => Ok(u64::MAX),
-            value => u64::try_from(value).map_err(|_| refused("ulimit", name, "a limit is -1 or not negative")),
+            value => u64::try_from(value)
+                .map_err(|_| refused("ulimit", name, "a limit must be non-negative, or -1 for unlimited")),
         };
         let (soft, hard) = (bound(limit.soft)?, bound(limit.hard)?);
         if soft > hard {
-            return Err(refused("ulimit", name, "its soft limit exceeds its hard limit"));
+            return Err(refused("ulimit", name, "the soft limit exceeds the hard limit"));
         }
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };

@@ -113,7 +113,7 @@ fn attributes(facts: &LogFacts<'_>, options: &LogOptions) -> Result<BTreeMap<Str
 
 fn regex(option: &str, pattern: &str) -> Result<Regex> {
     Regex::new(pattern).map_err(|_| {
-        let reason = "it is not a regular expression".into();
+        let reason = "invalid regular expression".into();
         Error::Log(model::LogError::Value { option: option.into(), value: pattern.into(), reason })
     })
 }
@@ -171,7 +171,7 @@ fn render(template: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<Stri
     let mut out = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) = after.split_once("}}").ok_or_else(|| refuse("a {{ has no }}".into()))?;
+        let (name, after) = after.split_once("}}").ok_or_else(|| refuse("found {{ but no }}".into()))?;
         let name = name.trim();
         let known = NAMES.contains(&name).then(|| value(name)).flatten();
         out.push_str(before);

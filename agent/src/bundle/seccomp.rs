@@ -104,14 +104,17 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
     let refused =
         |reason: String| Error::Spec { key: "seccomp profile", value: profile.chars().take(60).collect(), reason };
     if profile.len() > LONGEST {
-        return Err(refused("it is longer than 1 MiB".into()));
+        return Err(refused("the profile is larger than 1 MiB".into()));
     }
     let profile: Profile = serde_json::from_str(profile).map_err(|error| refused(error.to_string()))?;
     if !profile.arch_map.is_empty() && !profile.architectures.is_empty() {
-        return Err(refused("it has both architectures and archMap: use one of them".into()));
+        return Err(refused("the profile has both architectures and archMap: use only one of them".into()));
     }
     if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
-        return Err(refused(format!("an entry needs either name or names: {:?} {:?}", rule.name, rule.names)));
+        return Err(refused(format!(
+            "each syscall rule needs exactly one of name and names, found {:?} and {:?}",
+            rule.name, rule.names
+        )));
     }
     if profile.default_action == LinuxSeccompAction::ScmpActAllow && profile.syscalls.is_empty() {
         return Ok(None);

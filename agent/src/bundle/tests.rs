@@ -102,7 +102,7 @@ fn golden(name: &str, config: &Value) {
     if std::env::var_os("ORCA_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    assert_eq!(text, std::fs::read_to_string(&path).unwrap(), "{path}; ORCA_WRITE_GOLDEN=1 writes it anew");
+    assert_eq!(text, std::fs::read_to_string(&path).unwrap(), "{path}; set ORCA_WRITE_GOLDEN=1 to regenerate it");
 }
 
 #[test]
@@ -209,7 +209,10 @@ fn a_privileged_container_sees_everything() {
     assert_eq!(config["linux"]["maskedPaths"], serde_json::json!([]));
     assert_eq!(config["linux"]["resources"]["devices"][0]["allow"], true);
     let namespaces = config["linux"]["namespaces"].as_array().unwrap();
-    assert!(namespaces.iter().any(|namespace| namespace["type"] == "cgroup"), "the host's cgroups are not its own");
+    assert!(
+        namespaces.iter().any(|namespace| namespace["type"] == "cgroup"),
+        "a privileged container still gets a private cgroup namespace"
+    );
 }
 
 #[test]

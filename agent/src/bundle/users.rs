@@ -90,18 +90,22 @@ fn ranges(owner: &[String], text: &str) -> Result<Vec<IdRange>, String> {
     let mut found = Vec::new();
     for range in subordinates(text).filter(|range| owner.iter().any(|name| name == range.owner) && range.count > 0) {
         if range.first == 0 {
-            return Err(format!("gives {} the host's root, whom a container must not have", range.owner));
+            return Err(format!(
+                "gives {} a range that includes the host's root ID, which containers must not have",
+                range.owner
+            ));
         }
-        let too_many = || format!("gives {} more ids than there are", range.owner);
+        let too_many = || format!("gives {} a range that exceeds the maximum ID", range.owner);
         range.first.checked_add(range.count).ok_or_else(too_many)?;
         found.push(IdRange { container: next, host: range.first, count: range.count });
         next = next.checked_add(range.count).ok_or_else(too_many)?;
     }
     match found.len() {
-        0 => {
-            Err(format!("has no ids for {}: add a line {0}:{FIRST}:{COUNT}", owner.first().map_or("", String::as_str)))
-        }
-        count if count > RANGES_MAX => Err(format!("has {count} ranges, and the kernel takes {RANGES_MAX}")),
+        0 => Err(format!(
+            "has no ids for {}: add the line {0}:{FIRST}:{COUNT}",
+            owner.first().map_or("", String::as_str)
+        )),
+        count if count > RANGES_MAX => Err(format!("has {count} ranges, but the kernel allows at most {RANGES_MAX}")),
         _ => Ok(found),
     }
 }
@@ -132,7 +136,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result
     if mapped(spec, host).is_none() {
         return Ok(());
     }
-    let host_users = "run it with --userns host";
+    let host_users = "run the container with --userns host";
     if spec.privileged {
         let reason = format!("privileged mode is incompatible with user namespaces: {host_users}");
         return Err(refused("privileged", true, reason));
@@ -147,17 +151,18 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result
         return Err(refused("pid", "host", reason));
     }
     if spec.ipc == IpcMode::Host {
-        let reason = format!("the container's users have no rights in the host's IPC namespace: {host_users}");
+        let reason = format!("cannot share the host's IPC namespace when user namespaces are enabled: {host_users}");
         return Err(refused("ipc", "host", reason));
     }
     for mount in &spec.mounts {
         if let MountSource::Bind { path, propagation: Propagation::Shared | Propagation::Rshared, .. } = &mount.source {
-            let reason = format!("what is mounted in another user namespace never shows on the host: {host_users}");
-            return Err(refused("shared propagation of", path, reason));
+            let reason = format!("mounts cannot propagate from a user namespace to the host: {host_users}");
+            return Err(refused("bind mount with shared propagation", path, reason));
         }
         if let MountSource::Image { image, .. } = &mount.source {
-            let reason = format!("the files of a mounted image would belong to nobody in the container: {host_users}");
-            return Err(refused("a mount of image", image, reason));
+            let reason =
+                format!("the image's files would have unmapped owners in the container's user namespace: {host_users}");
+            return Err(refused("image mount", image, reason));
         }
     }
     Ok(())
@@ -165,8 +170,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &Host) -> Result
 
 /// Checks that `map` covers `uid` and all of `gids`.
 pub fn check_ids(map: &IdMap, uid: u32, gids: impl IntoIterator<Item = u32>) -> Result<()> {
-    let reason = "the container's user namespace has no such id: give the remapped user more in /etc/subuid and \
-        /etc/subgid, or use --userns host";
+    let reason = "the ID is not mapped in the container's user namespace: extend the remapped user's ranges in /etc/subuid and /etc/subgid, or use --userns host";
     if map.uid(uid).is_none() {
         return Err(refused("user", uid, reason));
     }
@@ -259,7 +263,11 @@ mod tests {
         assert_eq!(map.gids, [range(0, 200_000, 65_536)]);
         assert_eq!(remap("1000:50", FROM).unwrap(), map);
         assert_eq!(remap("alice", FROM).unwrap().gids, [range(0, 500_000, 65_536)]);
-        assert_eq!(remap("bob:staff", FROM).unwrap().uids, [range(0, 400_000, 5)], "by number");
+        assert_eq!(
+            remap("bob:staff", FROM).unwrap().uids,
+            [range(0, 400_000, 5)],
+            "ranges can be listed under the numeric ID"
+        );
         for (wanted, why) in [
             ("nobody", "/etc/passwd has no user nobody"),
             ("alice:wheel", "/etc/group has no group wheel"),
@@ -274,7 +282,7 @@ mod tests {
         }
         let subuid = "alice:4294967295:2\n";
         assert!(
-            remap("alice", Databases { subuid, ..FROM }).unwrap_err().to_string().contains("more ids than there are")
+            remap("alice", Databases { subuid, ..FROM }).unwrap_err().to_string().contains("exceeds the maximum ID")
         );
     }
 
@@ -283,7 +291,7 @@ mod tests {
         assert_eq!(reservation("").unwrap(), "dockremap:100000:65536\n");
         assert_eq!(reservation("alice:100000:65536\nbob:165536:65536").unwrap(), "\ndockremap:231072:65536\n");
         assert_eq!(reservation("dockremap:500000:65536\n"), None);
-        assert_eq!(reservation("alice:4294900000:65536\n"), None, "no room");
+        assert_eq!(reservation("alice:4294900000:65536\n"), None, "no IDs are left");
         let line = reservation("junk\n#:x:y\n").unwrap();
         let map = remap("default", Databases { subuid: &line, subgid: &line, ..FROM }).unwrap();
         assert_eq!(map.root(), Some((100_000, 100_000)));

@@ -11,7 +11,7 @@ const TRIED: &str = "16777216";
 /// scheduler still accounts for the reservation.
 pub fn warning(bytes: u64) -> Option<String> {
     static IS_FORGOTTEN: LazyLock<bool> = LazyLock::new(|| is_forgotten().unwrap_or(false));
-    let text = "this kernel has no soft limits in cgroup v1: a memory reservation protects no container; boot the node with cgroup v2";
+    let text = "this kernel has no soft limits in cgroup v1, so memory reservations are not enforced; boot the node with cgroup v2";
     (bytes > 0 && *IS_FORGOTTEN).then(|| text.to_owned())
 }
 

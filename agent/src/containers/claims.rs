@@ -147,13 +147,13 @@ impl Shared {
             // Drop the claim, so that a retry gets a new ticket and a fresh decision.
             self.state().claims.said.retain(|said| *said != claim);
             let why = match verdict {
-                Some(ClaimVerdict::Taken(holder)) => format!("belongs to {holder}: choose another one"),
+                Some(ClaimVerdict::Taken(holder)) => format!("belongs to {holder}: choose another address"),
                 Some(_) => {
-                    "is in the part of a node that does not answer, or is of an older release: choose another one"
+                    "is in the address block of a node that is not responding or runs an older version: choose another address"
                         .into()
                 }
                 None => {
-                    "has to be granted by the managers, and they do not answer, or one is of an older release".into()
+                    "must be granted by the managers, but they are not responding or one of them runs an older version".into()
                 }
             };
             let network = networks.served(claim.network).map(|network| network.name).unwrap_or_default();

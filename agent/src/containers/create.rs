@@ -92,7 +92,7 @@ impl Shared {
         }
         let record = entered?;
         if let Err(error) = self.executor.fill_volumes(&record, image).await {
-            warnings.push(format!("its volumes are not filled from the image yet: {error}"));
+            warnings.push(format!("failed to populate the container's volumes from the image: {error}"));
         }
         self.notices.of_container(&record, "create", &[]);
         self.announce(id, false);
@@ -212,7 +212,7 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
     match labels.get(BUILD_LABEL) {
         None => Ok(()),
         Some(value) => {
-            let reason = "Orca marks the steps of builds with it: leave it out".to_owned();
+            let reason = "Orca reserves this label for the steps of builds: remove it".to_owned();
             Err(Error::Spec { key: "label", value: format!("{BUILD_LABEL}={value}"), reason })
         }
     }
@@ -375,7 +375,7 @@ fn check_words(spec: &ContainerSpec) -> Result<()> {
     let names = [("hostname", &spec.hostname), ("domainname", &spec.domainname)];
     let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
     if let Some((key, name)) = given.find(|(_, name)| name.len() > HOST_NAME_MAX) {
-        let reason = format!("it has {} bytes, and Linux takes {HOST_NAME_MAX}", name.len());
+        let reason = format!("it has {} bytes, but Linux allows at most {HOST_NAME_MAX}", name.len());
         return Err(Error::Spec { key, value: name.chars().take(HOST_NAME_MAX).collect(), reason });
     }
     match &spec.working_dir {
@@ -424,7 +424,7 @@ fn check_shared(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
     match own.into_iter().find_map(|(key, value)| Some((key, value?))) {
         None => Ok(()),
         Some((key, value)) => {
-            let reason = "the container whose network is shared says that".into();
+            let reason = "this setting comes from the container whose network is shared".into();
             Err(Error::Spec { key, value, reason })
         }
     }
@@ -434,15 +434,16 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     let is_local = |port: &&PortSpec| port.host_ip.is_some_and(|address| address.is_ipv6() && address.is_loopback());
     if let Some(port) = ports.iter().filter(|port| port.protocol == Protocol::Sctp).find(is_local) {
         let value = format!("[::1]:{}/{}", port.target, port.protocol);
-        let reason = "on ::1 no SCTP can be published: use 127.0.0.1, or another address of the node".into();
+        let reason = "SCTP ports cannot be published on ::1: use 127.0.0.1 or another address of the node".into();
         return Err(Error::Spec { key: "published address", value, reason });
     }
     let any = SocketAddr::from(([0, 0, 0, 0], 0));
     if ports.iter().any(|port| port.protocol == Protocol::Sctp)
         && net::netd::can_bind(Protocol::Sctp, any).is_err_and(|error| error.kind() == ErrorKind::Unsupported)
     {
-        let (value, reason) = ("sctp".to_owned(), "this host's kernel has no SCTP (module sctp): load it".into());
-        return Err(Error::Spec { key: "protocol of a published port", value, reason });
+        let (value, reason) =
+            ("sctp".to_owned(), "this host's kernel has no SCTP support: load the sctp module".into());
+        return Err(Error::Spec { key: "published port protocol", value, reason });
     }
     match network {
         NetworkMode::Networks(_) => Ok(Vec::new()),
@@ -469,7 +470,8 @@ fn check_families(record: &Record) -> Result<()> {
         None => Ok(()),
         Some(port) => {
             let value = port.host_ip.map(|address| address.to_string()).unwrap_or_default();
-            let reason = "the container has no address of that family: connect it to a network that has one".into();
+            let reason =
+                "the container has no address of that family: connect it to a network that supports the family".into();
             Err(Error::Spec { key: "published address", value, reason })
         }
     }

@@ -98,7 +98,7 @@ impl Shared {
             }
         };
         if tokio::time::timeout(grace, over).await.is_err() {
-            tracing::info!(container = %record.name, "its grace period has passed, and something is under way at its connections");
+            tracing::info!(container = %record.name, "grace period expired while connections were still active");
         }
     }
 }

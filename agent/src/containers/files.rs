@@ -47,7 +47,7 @@ impl Drop for Hold {
         // Use a dedicated thread, because unmounting a network filesystem can block.
         let release = move || executor.volumes().held().release(&holder);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
-            tracing::warn!(%error, "volumes stay mounted until the daemon starts again");
+            tracing::warn!(%error, "failed to release volumes; they stay mounted until the daemon restarts");
         }
     }
 }
@@ -66,7 +66,7 @@ impl Containers {
         }
         let record = self.shared.state().get(id)?.record.clone();
         if record.image_id.is_empty() {
-            let reason = "its image is not there yet".into();
+            let reason = "the container's image is not available yet".into();
             return Err(Error::Files { container: record.name, invalid: false, reason });
         }
         let holder = format!("files-{}", crate::random::bits128()?);
@@ -127,7 +127,7 @@ impl Containers {
         }
         let thawed = Thaw { bundle, armed: true }.now().await;
         if let Err(error) = &thawed {
-            tracing::warn!(container = %id.short(), %error, "a container stays frozen: use `orca unpause`");
+            tracing::warn!(container = %id.short(), %error, "failed to unpause a temporarily paused container: use `orca unpause`");
         }
         thawed.is_ok()
     }
@@ -199,7 +199,7 @@ mod tests {
         let thaw = Thaw { bundle: shim.bundle.clone(), armed: true };
         // The fake shim never responds.
         let _first = tokio::select! {
-            _ = thaw.now() => panic!("it was not thawed"),
+            _ = thaw.now() => panic!("the unpause finished without a response from the shim"),
             first = shim.accept() => first,
         };
         assert!(matches!(request(&mut shim.accept().await).await, Request::Resume));
@@ -215,6 +215,9 @@ mod tests {
         };
         let (thaw, ()) = tokio::join!(Thaw::freeze(shim.bundle.clone()), refuses);
         assert!(thaw.is_err());
-        assert!(!shim.bundle.join(MARKER).exists(), "it would be thawed");
+        assert!(
+            !shim.bundle.join(MARKER).exists(),
+            "a leftover marker would make the next daemon unpause the container"
+        );
     }
 }

@@ -22,7 +22,7 @@ impl Shared {
         let Some(record) = self.record(id) else { return };
         let generation = record.life.generation;
         if thaw && let Err(error) = self.executor.set_paused(id, false).await {
-            tracing::warn!(container = %record.name, %error, "a paused container was not thawed for its hook");
+            tracing::warn!(container = %record.name, %error, "failed to unpause the container to run its hook");
         }
         let end = match hook_of(&record.spec, turn, index) {
             Some(hook) => self.run_hook(id, turn, index, hook).await,
@@ -41,7 +41,7 @@ impl Shared {
         let what = format!("{turn} hook {} ({})", index + 1, hook.command.join(" "));
         let limit = self.hook_limit(id, turn);
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
-            return HookEnd::Failed(format!("{what} did not end within {limit:?}"));
+            return HookEnd::Failed(format!("{what} timed out after {limit:?}"));
         };
         match ended {
             Ok((0, _)) => HookEnd::Passed,
@@ -53,9 +53,9 @@ impl Shared {
                 HookEnd::Failed(format!("{what} exited with status {code}{colon}{said}"))
             }
             Err(Error::ShimClient(error @ (ShimClientError::NotRunning { .. } | ShimClientError::Lost { .. }))) => {
-                HookEnd::Cut(format!("{what} could not go on: {error}"))
+                HookEnd::Cut(format!("{what} was interrupted: {error}"))
             }
-            Err(error) => HookEnd::Failed(format!("{what} could not be run: {error}")),
+            Err(error) => HookEnd::Failed(format!("{what} failed to run: {error}")),
         }
     }
 

@@ -53,7 +53,7 @@ fn find(state: &State, record: &Record, container: &str) -> Result<ContainerId> 
     let Some(service) = container.strip_prefix("service:") else { return state.resolve(container) };
     let found = state.members(record, service).map(|entry| &entry.record).filter(|other| other.id != record.id);
     let newest = found.max_by_key(|other| (std::cmp::Reverse(other.task.map(|task| task.slot)), other.created_at));
-    newest.map(|other| other.id).ok_or_else(|| Error::NoSuchContainer(format!("one of service {service}")))
+    newest.map(|other| other.id).ok_or_else(|| Error::NoSuchContainer(format!("container of service {service}")))
 }
 
 /// Returns the mounts that other containers can inherit: volumes, bind mounts and image mounts.

@@ -36,7 +36,7 @@ impl Containers {
             return Err(Error::PredefinedNetwork(name));
         }
         if view.assigned {
-            let reason = "it belongs to a project, and goes with it: use `orca down`".into();
+            let reason = "it belongs to a project: use `orca down` to remove it with the project".into();
             return Err(Error::Network { name, reason });
         }
         self.discard_unless(&view, running_on)?;
@@ -90,7 +90,7 @@ impl Containers {
             let view = networks.find(&spec.network)?;
             let name = view.network.name;
             if record.network == NetworkMode::Host || record.network.is_shared() || name == "host" || name == "none" {
-                let reason = "the host's network, another container's and none cannot be combined with others".into();
+                let reason = "the network modes host, container and none cannot be combined with other networks".into();
                 return Err(Error::Network { name, reason });
             }
             let mut specs = record.network.attachments().to_vec();

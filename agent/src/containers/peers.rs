@@ -75,7 +75,7 @@ impl Shared {
                 Some(entry) if entry.restarted_for != owners => entry.restarted_for = owners,
                 _ => continue,
             }
-            tracing::info!(container = %id.short(), namespace, "restarting it: whose namespace it shares has a new one");
+            tracing::info!(container = %id.short(), namespace, "restarting the container because the owner of its shared namespace has a new namespace");
             self.feed(id, Event::Restart { count: None, options: StopOptions::default() });
         }
     }
@@ -148,7 +148,7 @@ fn run_of(entry: &Entry) -> Option<Run> {
 fn running<'a>(state: &'a State, record: &Record, name: &str) -> Result<(&'a Record, Peer)> {
     let id = state.resolve(name)?;
     if id == record.id {
-        let reason = "it cannot share a namespace with itself".into();
+        let reason = "a container cannot share a namespace with itself".into();
         return Err(Error::Spec { key: "container", value: name.into(), reason });
     }
     let entry = state.get(id)?;

@@ -122,7 +122,7 @@ impl Shared {
                 // The container has already exited.
                 Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
                 Err(error) => {
-                    tracing::warn!(container = %id.short(), signal, %error, "a stop signal was not delivered");
+                    tracing::warn!(container = %id.short(), signal, %error, "failed to deliver the stop signal");
                 }
             },
             Action::Kill => {
@@ -132,7 +132,7 @@ impl Shared {
             Action::Resume => {
                 // A failure is harmless, because `SIGKILL` also unpauses the container.
                 if let Err(error) = self.executor.set_paused(id, false).await {
-                    tracing::debug!(container = %id.short(), %error, "a paused container was not thawed");
+                    tracing::debug!(container = %id.short(), %error, "failed to unpause the container");
                 }
             }
             Action::Probe(check) => {
@@ -371,7 +371,7 @@ impl Containers {
                     let machine = Machine::resume(policy, record.life.clone());
                     shared.state().entries.insert(record.id, Entry::new(record, machine));
                 }
-                Err(error) => tracing::error!(container = %record.name, %error, "a container's record makes no sense"),
+                Err(error) => tracing::error!(container = %record.name, %error, "ignoring an invalid container record"),
             }
         }
         let ids: Vec<ContainerId> = shared.state().entries.keys().copied().collect();
@@ -424,7 +424,7 @@ impl Containers {
             let Some(id) = id.filter(|id| !self.shared.state().entries.contains_key(id)) else { continue };
             let shared = self.shared.clone();
             self.shared.spawn(async move {
-                tracing::warn!(container = %id.short(), "removing the remains of a container that has no record");
+                tracing::warn!(container = %id.short(), "removing leftover files of a container that has no record");
                 shared.executor.remove_remains(id).await;
             });
         }

@@ -158,7 +158,7 @@ pub fn task_status(record: &Record, machine: &Machine) -> TaskStatus {
         },
         (Stage::Waiting { .. }, _) => format!("restarting after code {}", container.exit_code.unwrap_or_default()),
         (Stage::Exited, ContainerPhase::Exited) if machine.is_stopped() => "stopped by user".into(),
-        (Stage::Exited, _) if machine.goal() == Goal::Hold => "held back until a manager hears this node".into(),
+        (Stage::Exited, _) if machine.goal() == Goal::Hold => "on hold until this node can reach a manager".into(),
         (Stage::Exited, ContainerPhase::Exited) => {
             format!("exited with code {}", container.exit_code.unwrap_or_default())
         }

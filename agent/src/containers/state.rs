@@ -205,20 +205,23 @@ impl State {
         let name = match (&record.network, other.or_else(|| owners.first().copied())) {
             (NetworkMode::Service(key), None) => format!("service:{key}"),
             (_, Some(owner)) => format!("container:{}", owner.record.name),
-            (_, None) => return Err(refuse(&record.name, "its network is its own")),
+            (_, None) => return Err(refuse(&record.name, "the container does not share another container's network")),
         };
         if is_own {
             return Err(refuse(&name, "a container cannot share its own network"));
         }
         let Some(other) = other else {
-            return Err(refuse(&name, "a container that does not run has no network to share"));
+            return Err(refuse(&name, "cannot share the network of a container that is not running"));
         };
         let id = other.record.id;
         match other.record.network {
-            NetworkMode::Host => Err(refuse(&name, "it has the host's network: use host")),
-            NetworkMode::Container(_) | NetworkMode::Service(_) => {
-                Err(refuse(&name, "it shares another container's network: name that one"))
+            NetworkMode::Host => {
+                Err(refuse(&name, "that container uses the host's network: use network mode host instead"))
             }
+            NetworkMode::Container(_) | NetworkMode::Service(_) => Err(refuse(
+                &name,
+                "that container shares another container's network: specify the network's owner instead",
+            )),
             NetworkMode::None | NetworkMode::Networks(_) => {
                 Ok(Partner { netns: paths.netns(id, other.record.life.generation), files: paths.files(id) })
             }

@@ -160,7 +160,7 @@ impl Shared {
             if !status.state.is_terminal() {
                 // Mark the old task as shut down, so that it does not get a new container.
                 status.state = TaskState::Shutdown;
-                status.message = "its container was taken over".into();
+                status.message = "container was adopted by another task".into();
                 status.revision += 1;
             }
             entry.record.intent = task.intent;

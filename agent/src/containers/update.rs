@@ -45,7 +45,7 @@ impl Containers {
                 && restart.condition != RestartCondition::No
             {
                 let (value, reason) =
-                    ("with --rm".into(), "a container that is removed when it ends cannot be restarted".into());
+                    ("with --rm".into(), "a container that is removed on exit cannot be restarted".into());
                 return Err(Error::Spec { key: "restart policy", value, reason });
             }
             let runs = matches!(entry.machine.stage(), Stage::Running { .. });

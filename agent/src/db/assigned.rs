@@ -47,7 +47,9 @@ impl Assigned {
                         let contents = codec::read_contents(&plain).map_err(|unreadable| unreadable.of(path, &name))?;
                         (kept.secrets, kept.configs) = (contents.secrets, contents.configs);
                     }
-                    Err(error) => tracing::warn!(%error, "secrets and configs wait for a manager"),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to decrypt stored secrets and configs; waiting for a manager to send them")
+                    }
                 },
             }
         }
@@ -104,7 +106,7 @@ impl Assigned {
                 sealed.map(|sealed| codec::assigned(AssignedRecord { contents: sealed, ..Default::default() }))
             }
             Err(error) => {
-                tracing::error!(%error, "secrets and configs are not kept for a start without managers");
+                tracing::error!(%error, "failed to store secrets and configs; tasks that need them cannot start without a manager");
                 None
             }
         }

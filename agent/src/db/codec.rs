@@ -45,7 +45,7 @@ fn check(format: u32) -> Read<()> {
 }
 
 fn missing(what: &str) -> Unreadable {
-    Unreadable::Damaged(format!("it has no {what}"))
+    Unreadable::Damaged(format!("missing field {what}"))
 }
 
 fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Read<T> {

@@ -23,7 +23,7 @@ pub struct Safe {
 
 impl std::fmt::Debug for Safe {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Safe").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("SecretStore").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
@@ -37,7 +37,8 @@ impl Safe {
         let sealer = match std::fs::read_to_string(&path) {
             Ok(text) => Some(parse(&text).ok_or_else(|| Error::Damaged {
                 path: path.clone(),
-                reason: "it is no key of this release; remove it, and managers send secrets again".into(),
+                reason:
+                    "invalid or unsupported key file; remove it, and the managers will send the secrets again".into(),
             })?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(Error::io("read", &path)(error)),
@@ -85,7 +86,7 @@ impl Safe {
 }
 
 fn unusable(path: &Path, flaw: Flaw) -> Error {
-    Error::Damaged { path: path.into(), reason: format!("a secret or config cannot be sealed or opened: {flaw}") }
+    Error::Damaged { path: path.into(), reason: format!("cannot encrypt or decrypt a secret or config: {flaw}") }
 }
 
 fn make(path: &Path) -> Result<Sealer> {

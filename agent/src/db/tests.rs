@@ -236,7 +236,7 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
     };
     {
         let (db, contents) = Db::open(&path).unwrap();
-        assert_eq!(contents.assigned, None, "nothing is decided without assignments");
+        assert_eq!(contents.assigned, None, "a new database has no assignments");
         db.save_assigned(&assigned, true);
         db.flush().await.unwrap();
     }

@@ -85,7 +85,7 @@ impl Writer {
         let (sender, receiver) = channel();
         let disk = Disk { path: location.clone(), database: Some(database) };
         let thread = std::thread::Builder::new().name("agent-db".into()).spawn(move || run(disk, &receiver));
-        let thread = thread.map_err(Error::io("start the writer of", &location))?;
+        let thread = thread.map_err(Error::io("start the writer thread for", &location))?;
         Ok(Self { sender: Some(sender), thread: Some(thread), location })
     }
 
@@ -98,7 +98,7 @@ impl Writer {
     pub async fn write_durably(&self, changes: Vec<Change>) -> Result<()> {
         let (acknowledge, done) = oneshot::channel();
         self.send(Message { changes, acknowledge: Some(acknowledge) });
-        let done = done.await.unwrap_or_else(|_| Err("its writer has ended".into()));
+        let done = done.await.unwrap_or_else(|_| Err("the writer thread has exited".into()));
         done.map_err(|reason| Error::Database { path: self.location.clone(), reason })
     }
 
@@ -172,7 +172,7 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
                 None
             }
             Err(error) => {
-                tracing::error!(%error, "the agent's database cannot be written; trying again");
+                tracing::error!(%error, "failed to write the agent's database; retrying");
                 Some(Instant::now() + RETRY)
             }
         };

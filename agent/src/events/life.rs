@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_life_in_events() {
         assert_eq!(words(Look { starting: true, ..IDLE }, RUNNING), ["start"]);
-        assert!(words(IDLE, RUNNING).is_empty(), "what an earlier daemon started is no news");
+        assert!(words(IDLE, RUNNING).is_empty(), "recovering a running container emits no event");
         let paused = Look { paused: true, ..RUNNING };
         assert_eq!(words(RUNNING, paused), ["pause"]);
         assert_eq!(words(paused, RUNNING), ["unpause"]);
@@ -110,7 +110,7 @@ mod tests {
         let stopped = Look { stopped: true, ..RUNNING };
         let ended = Look { stopped: true, exit: exit(0, false), ..IDLE };
         assert_eq!(words(stopped, ended), ["die", "stop"]);
-        assert_eq!(words(Look { killed: true, ..stopped }, ended), ["die"], "a kill is no stop");
+        assert_eq!(words(Look { killed: true, ..stopped }, ended), ["die"], "a kill emits no stop event");
         let died = happened(RUNNING, Look { exit: exit(7, false), ..IDLE });
         assert_eq!(died[0].1, [("exitCode", "7".to_owned()), ("execDuration", "3".to_owned())]);
         let never = Exit { started_at: Timestamp::NEVER, ..Exit::default() };

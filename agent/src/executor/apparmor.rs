@@ -32,7 +32,7 @@ pub fn is_active() -> bool {
 pub fn load() -> Result<bool> {
     let loaded = ready(DEFAULT_PROFILE);
     if let Err(error) = &loaded {
-        tracing::warn!(%error, "containers that name no AppArmor profile are not confined by one");
+        tracing::warn!(%error, "failed to load the default AppArmor profile; containers that specify no profile run unconfined");
     }
     Ok(loaded.is_ok())
 }
@@ -75,7 +75,7 @@ fn parse(parser: &str) -> std::result::Result<(), String> {
             ended => {
                 let _ = child.kill();
                 let _ = child.wait();
-                return Err(ended.err().map_or_else(|| "it does not come to an end".into(), |error| error.to_string()));
+                return Err(ended.err().map_or_else(|| "timed out".into(), |error| error.to_string()));
             }
         }
     };

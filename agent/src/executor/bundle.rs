@@ -61,7 +61,7 @@ impl Executor {
         }
         // overlayfs needs at least one lower directory, even if the image has no layers.
         let empty = self.paths.data().join("empty-layer");
-        fs::create_dir_all(&empty).map_err(Error::io("make", &empty))?;
+        fs::create_dir_all(&empty).map_err(Error::io("create", &empty))?;
         Ok(vec![empty])
     }
 
@@ -175,7 +175,7 @@ impl Executor {
             Some(name) => match self.runtimes.get(name) {
                 Some(program) => Ok(Some(program.clone())),
                 None => {
-                    let reason = "this daemon was not started with --add-runtime for it".into();
+                    let reason = "this daemon was not started with --add-runtime for this runtime".into();
                     Err(Error::Spec { key: "runtime", value: name.into(), reason })
                 }
             },
@@ -242,7 +242,10 @@ impl Executor {
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
         let dir = self.paths.files(after.id);
         let (before, after) = (before.clone(), after.clone());
-        super::blocking("writing a container's names", move || mounts::rename(&dir, &hostname, &before, &after)).await
+        super::blocking("updating a container's hosts and resolv.conf", move || {
+            mounts::rename(&dir, &hostname, &before, &after)
+        })
+        .await
     }
 }
 

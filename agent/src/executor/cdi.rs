@@ -80,7 +80,8 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     let found = found.ok_or_else(|| refused("it is not a device".into()))?;
     let (major, minor) = (node.major.unwrap_or(found.major), node.minor.unwrap_or(found.minor));
     if node.major.is_some() && (major, minor) != (found.major, found.minor) {
-        let reason = format!("it is {}:{}, and the CDI file says {major}:{minor}", found.major, found.minor);
+        let reason =
+            format!("the host device is {}:{}, but the CDI file specifies {major}:{minor}", found.major, found.minor);
         return Err(refused(reason));
     }
     Ok(HostDevice {

@@ -35,14 +35,14 @@ fn named(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     for device in &spec.devices {
         let refused = |reason: String| Error::Spec { key: "device", value: device.source.clone(), reason };
         if device.permissions.is_empty() || !device.permissions.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
-            return Err(refused(format!("its permissions {:?} must be some of r, w, m", device.permissions)));
+            return Err(refused(format!("permissions {:?} must be a combination of r, w and m", device.permissions)));
         }
         let before = found.len();
         let source = Path::new(&device.source);
         collect(source, Path::new(&device.target), &device.permissions, &mut found)
             .map_err(|error| refused(error.to_string()))?;
         if found.len() == before {
-            return Err(refused("it is not a device, nor a directory with devices in it".into()));
+            return Err(refused("it is not a device or a directory that contains devices".into()));
         }
     }
     Ok(found)
@@ -55,7 +55,7 @@ fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevic
         for entry in fs::read_dir(source)? {
             let entry = entry?;
             if found.len() >= MOST {
-                return Err(std::io::Error::other("there are too many devices in it"));
+                return Err(std::io::Error::other("the directory contains too many devices"));
             }
             // Skip symlinks, and ignore nested entries that cannot be read.
             if !entry.file_type()?.is_symlink() {
@@ -119,7 +119,7 @@ pub fn names_any(spec: &ContainerSpec) -> bool {
 /// Checks that the spec's devices exist before the container is created. Blocks.
 pub fn check(spec: &ContainerSpec) -> Result<()> {
     if let Some(device) = spec.devices.iter().find(|device| !device.target.starts_with('/')) {
-        let reason = "its path in the container must be absolute".into();
+        let reason = "the path in the container must be absolute".into();
         return Err(Error::Spec { key: "device", value: device.target.clone(), reason });
     }
     named(spec)?;

@@ -30,7 +30,7 @@ impl Executor {
             return Ok(());
         }
         let (paths, record) = (self.paths.clone(), record.clone());
-        blocking("keeping secrets and configs", move || {
+        blocking("storing secrets and configs", move || {
             // Create the bundle directory first, so that the next daemon can find and clean up the payloads if creation
             // is interrupted.
             super::make_dirs(&paths, record.id)?;
@@ -44,7 +44,7 @@ impl Executor {
         let dirs = [self.paths.secrets().join(id.to_string()), self.paths.bundle(id)];
         let remove = move || dirs.iter().try_for_each(|dir| super::remove_tree(dir));
         if let Err(error) = blocking("removing secrets and configs", remove).await {
-            tracing::warn!(container = %id.short(), %error, "what was kept for a container stays");
+            tracing::warn!(container = %id.short(), %error, "failed to remove the files of a container whose creation failed");
         }
     }
 
@@ -69,7 +69,7 @@ impl Executor {
             return Ok(());
         }
         let executor = self.clone();
-        blocking("filling volumes", move || {
+        blocking("populating volumes", move || {
             let root = MergedRoot::new(executor.lower_dirs(&image)?);
             let fill = |VolumeUse { name, target, .. }: &VolumeUse| {
                 executor.volumes.source(name, Some((&root, target.as_str())), "").map(drop)
@@ -87,7 +87,7 @@ impl Executor {
             Ok(())
         };
         if let Err(error) = patiently("unmounting volumes", release).await {
-            tracing::warn!(container = %id.short(), %error, "volumes stay mounted");
+            tracing::warn!(container = %id.short(), %error, "failed to unmount the container's volumes");
         }
     }
 
@@ -115,7 +115,7 @@ impl Executor {
             Ok(())
         };
         if let Err(error) = blocking("unmounting volumes", settle).await {
-            tracing::warn!(%error, "volumes stay mounted");
+            tracing::warn!(%error, "failed to unmount unused volumes");
         }
     }
 
@@ -136,7 +136,7 @@ impl Executor {
         lasting: bool,
         holder: String,
     ) -> Result<Site> {
-        patiently("making a container's files ready", move || {
+        patiently("preparing a container's files", move || {
             let image = self.images.get(&record.image_id)?;
             let lower = self.container_layers(&record, &image)?;
             let upper = self.paths.upper(record.id);
@@ -180,7 +180,7 @@ impl Executor {
     /// # Errors
     /// Fails if a layer is corrupt.
     pub async fn layers_site(self: Arc<Self>, record: Record) -> Result<Site> {
-        blocking("making a container's layers ready", move || {
+        blocking("preparing a container's layers", move || {
             let image = self.images.get(&record.image_id)?;
             let lower = self.container_layers(&record, &image)?;
             Ok(Site::Layers { lower, upper: self.paths.upper(record.id) })

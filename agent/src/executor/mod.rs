@@ -217,7 +217,7 @@ impl Executor {
         }
         let (spec, directories) = (spec.clone(), self.host.cdi.clone());
         let profile = crate::bundle::apparmor_profile(&spec, &self.host).map(str::to_owned);
-        blocking("looking at the node's devices", move || {
+        blocking("checking the node's devices", move || {
             profile.as_deref().map_or(Ok(()), apparmor::ready)?;
             cdi::edits(&spec.device_requests, &directories)?;
             devices::check(&spec)
@@ -311,7 +311,7 @@ impl Executor {
             // The container is already exiting.
             Ok(()) | Err(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_)) => {}
             Err(error) => {
-                tracing::warn!(container = %id.short(), %error, "a container could not be killed; trying again")
+                tracing::warn!(container = %id.short(), %error, "failed to kill the container; retrying")
             }
         }
     }
@@ -369,7 +369,7 @@ impl Executor {
         self.networks.forget(id);
         for dir in [self.paths.secrets().join(id.to_string()), self.paths.shim_state(id), self.paths.bundle(id)] {
             if let Err(error) = remove_tree(&dir) {
-                tracing::warn!(container = %id.short(), %error, "remains of a container stay");
+                tracing::warn!(container = %id.short(), %error, "failed to remove leftover files of a container");
             }
         }
     }
@@ -408,7 +408,7 @@ fn check_sources(spec: &ContainerSpec) -> Result<()> {
 
 fn make_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
     let dir = |path: PathBuf, mode: u32| {
-        fs::DirBuilder::new().recursive(true).mode(mode).create(&path).map_err(Error::io("make", &path))
+        fs::DirBuilder::new().recursive(true).mode(mode).create(&path).map_err(Error::io("create", &path))
     };
     dir(paths.bundle(id), 0o710)?;
     // The root directory of the writable layer becomes the container's `/`.

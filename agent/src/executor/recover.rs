@@ -61,7 +61,7 @@ impl Executor {
             },
             Err(ShimClientError::NotRunning { .. }) => {}
             Err(error) => {
-                tracing::warn!(container = %id.short(), %error, "a shim does not answer; waiting for its end")
+                tracing::warn!(container = %id.short(), %error, "the shim is not responding; waiting for it to exit")
             }
         }
         self.after_the_end(id, generation).await

@@ -133,13 +133,16 @@ impl Executor {
         let bundle = self.paths.bundle(id);
         let state = self.paths.shim_state(id);
         if let Some(parent) = state.parent() {
-            std::fs::create_dir_all(parent).map_err(Error::io("make", parent))?;
+            std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
         }
         let mut child =
             Command::from(self.programs.shim(&bundle)).spawn().map_err(Error::io("run the shim in", &bundle))?;
         let failure = match read_report(id, &mut child).await {
             Ok(Report::Created { .. }) => return Ok(child),
-            Ok(Report::Started { .. }) => Error::Shim { container: id.short(), what: "started unasked".into() }.into(),
+            Ok(Report::Started { .. }) => {
+                Error::Shim { container: id.short(), what: "started the container without a start request".into() }
+                    .into()
+            }
             Ok(Report::Failed(failure)) => {
                 StartFailure { code: i32::from(failure.class.exit_code()), message: failure.message }
             }
@@ -176,7 +179,7 @@ impl Executor {
     /// cleanup creates one.
     pub(super) async fn exit_of(&self, id: ContainerId, generation: u64) -> Exit {
         if let Err(error) = self.shim_gone(id).await {
-            tracing::warn!(container = %id.short(), %error, "cannot tell whether the shim has ended");
+            tracing::warn!(container = %id.short(), %error, "failed to check whether the shim has exited");
         }
         // A shim that is killed after writing its exit record can leave resources behind. It removes its state
         // directory last, so that directory shows whether it finished.
@@ -187,7 +190,7 @@ impl Executor {
         match self.clean_up(id).await {
             Ok(()) => {}
             Err(error) => {
-                tracing::error!(container = %id.short(), %error, "a dead shim's container could not be cleaned up")
+                tracing::error!(container = %id.short(), %error, "failed to clean up the container of a dead shim")
             }
         }
         match self.exit_record(id, generation) {
@@ -221,7 +224,7 @@ impl Executor {
         if rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_ok() {
             return Ok(());
         }
-        blocking("waiting for a shim's end", move || {
+        blocking("waiting for a shim to exit", move || {
             loop {
                 match rustix::fs::fcntl_lock(&file, FlockOperation::LockExclusive) {
                     Err(rustix::io::Errno::INTR) => {}
@@ -256,11 +259,11 @@ async fn read_report(id: ContainerId, child: &mut Child) -> Result<Report> {
     let stdout = child.stdout.take().ok_or_else(|| broken("has no standard output".into()))?;
     let mut bytes = Vec::new();
     let read = stdout.take(REPORT_MAX).read_to_end(&mut bytes).await;
-    read.map_err(|error| broken(format!("could not be read from: {error}")))?;
+    read.map_err(|error| broken(format!("sent a report that could not be read: {error}")))?;
     let line = bytes.lines().next().and_then(Result::ok).unwrap_or_default();
     if line.is_empty() {
-        return Err(broken("ended without a word; see shim.log in its bundle".into()));
+        return Err(broken("exited without sending a report; see shim.log in its bundle".into()));
     }
     serde_json::from_str(&line)
-        .map_err(|error| broken(format!("said something that this version does not know: {error}")))
+        .map_err(|error| broken(format!("sent a report that this version cannot parse: {error}")))
 }

@@ -45,15 +45,14 @@ pub fn remapped(users: &UsersConfig, data: &Path, kernel: (u32, u32)) -> Result<
     if kernel < IDMAPPED_LAYERS {
         let (major, minor) = kernel;
         return Err(refused(format!(
-            "layers are shown through idmapped mounts, which overlayfs takes from Linux 5.19: this is {major}.{minor}"
+            "image layers need idmapped mounts, which overlayfs supports since Linux 5.19, but this kernel is {major}.{minor}"
         )));
     }
     let shown = net::netlink::userns::try_idmapped(data, &map);
     shown.map_err(|error| {
         let data = data.display();
         refused(format!(
-            "{data} cannot be shown to other users: {error}; the kernel must allow user namespaces \
-                (user.max_user_namespaces), and the file system idmapped mounts (ext4, xfs, btrfs, f2fs do)"
+            "cannot create an idmapped mount of {data}: {error}; the kernel must allow user namespaces (user.max_user_namespaces), and the file system must support idmapped mounts (ext4, xfs, btrfs and f2fs do)"
         ))
     })?;
     Ok(map)
@@ -74,7 +73,7 @@ fn reserve(path: &Path) -> Result<()> {
         // A single short append is atomic, even if other processes append at the same time.
         let mut file = fs::OpenOptions::new().append(true).create(true).open(path).map_err(Error::io("open", path))?;
         file.write_all(line.as_bytes()).map_err(Error::io("write", path))?;
-        tracing::info!(path = %path.display(), line = line.trim(), "ids are reserved for containers");
+        tracing::info!(path = %path.display(), line = line.trim(), "reserved subordinate IDs for containers");
     }
     Ok(())
 }
@@ -101,12 +100,12 @@ impl Executor {
         let refused = |reason: &str| Error::Spec { key: "userns", value: "private".into(), reason: reason.into() };
         if number == namespace_number(&of_process(std::process::id()))? {
             return Err(refused(
-                "the container whose namespace it shares has the host's users: run this one with --userns host too",
+                "the container whose namespace is shared uses the host's user namespace: run this container with --userns host too",
             ));
         }
         for donor in &donors {
             if namespace_number(donor)? != number {
-                return Err(refused("the containers whose namespaces it shares have different users"));
+                return Err(refused("the containers whose namespaces are shared are in different user namespaces"));
             }
         }
         Ok(Some(NetworkOwner::Of(first.clone())))

@@ -81,11 +81,11 @@ fn json_line(output: &mut impl Write, value: &impl serde::Serialize) -> Result<(
 }
 
 fn into_image(failure: Failure) -> image::Error {
-    image::Error::Io { action: "tell", what: "a change".into(), source: io::Error::other(failure.message) }
+    image::Error::Io { action: "report", what: "a change".into(), source: io::Error::other(failure.message) }
 }
 
 fn broken(error: io::Error) -> Failure {
-    Failure { not_found: false, invalid: false, message: format!("the daemon broke off: {error}") }
+    Failure { not_found: false, invalid: false, message: format!("communication with the daemon failed: {error}") }
 }
 
 impl From<image::Error> for Failure {

@@ -34,7 +34,7 @@ impl Process {
     /// # Errors
     /// Returns [`Error::Io`] if the process cannot be started.
     pub async fn start(program: std::process::Command, container: &str, order: &Order) -> Result<(Self, Output)> {
-        let failed = |error| Error::io("run", "the process for a container's files")(error);
+        let failed = |error| Error::io("run", "the file helper process")(error);
         let mut command = Command::from(program);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
@@ -69,7 +69,7 @@ impl Process {
             Ok(Report::Failed(failure)) => Err(self.error(failure)),
             Err(_) => {
                 let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                let reason = format!("the process that works on its files ended with {status}");
+                let reason = format!("the file helper process exited unexpectedly: {status}");
                 Err(Error::Files { container: self.container.clone(), invalid: false, reason })
             }
         }

@@ -44,7 +44,7 @@ impl Place {
         let path = Path::new("/proc/PID/ns/user");
         let fault = |action: &'static str| move |errno: nix::Error| failed(action, path, errno.into());
         setns(&users, CloneFlags::CLONE_NEWUSER).map_err(fault("enter"))?;
-        nix::unistd::setgroups(&[]).map_err(fault("leave the groups outside of"))?;
+        nix::unistd::setgroups(&[]).map_err(fault("clear the supplementary groups in"))?;
         let (uid, gid) = (nix::unistd::Uid::from_raw(0), nix::unistd::Gid::from_raw(0));
         nix::unistd::setresgid(gid, gid, gid).map_err(fault("become root in"))?;
         nix::unistd::setresuid(uid, uid, uid).map_err(fault("become root in"))?;
@@ -124,7 +124,7 @@ impl Process {
         if process.text("cgroup")?.contains(container) {
             return Ok(process);
         }
-        Err(Failure { not_found: false, invalid: false, message: "the container has just ended: try again".into() })
+        Err(Failure { not_found: false, invalid: false, message: "the container has just exited: try again".into() })
     }
 
     /// Opens the parent process, which is the shim. The parent PID is read before and after opening, which proves that
@@ -163,7 +163,7 @@ fn hold(path: &Path) -> Result<OwnedFd, Failure> {
     match rustix::fs::fcntl_lock(&fd, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(fd),
         Err(_) => {
-            let message = "the container is just starting, or somebody else copies into it: try again".into();
+            let message = "the container is starting, or another copy into it is in progress: try again".into();
             Err(Failure { not_found: false, invalid: false, message })
         }
     }
@@ -172,9 +172,9 @@ fn hold(path: &Path) -> Result<OwnedFd, Failure> {
 /// Enters a new mount namespace that ends with this process and still receives the host's mount events.
 fn own_namespace() -> Result<(), Failure> {
     let root = Path::new("/");
-    unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("leave the mounts of", root, errno.into()))?;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("unshare the mount namespace of", root, errno.into()))?;
     mount(None::<&str>, root, None::<&str>, MsFlags::MS_REC | MsFlags::MS_SLAVE, None::<&str>)
-        .map_err(|errno| failed("make private the mounts of", root, errno.into()))
+        .map_err(|errno| failed("set slave mount propagation on", root, errno.into()))
 }
 
 /// Mounts the layers as an overlay at `target`.
@@ -223,9 +223,9 @@ fn scratch(target: &Path) -> Result<(OwnedFd, OwnedFd), Failure> {
         .map_err(|errno| failed("mount a tmpfs on", target, errno.into()))?;
     let make = |name: &str| {
         let path = target.join(name);
-        std::fs::create_dir(&path).map_err(|error| failed("make", &path, error))?;
+        std::fs::create_dir(&path).map_err(|error| failed("create", &path, error))?;
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
-            .map_err(|error| failed("make", &path, error))?;
+            .map_err(|error| failed("create", &path, error))?;
         directory(&path)
     };
     Ok((make("upper")?, make("work")?))

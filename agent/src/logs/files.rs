@@ -162,7 +162,7 @@ pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
         }
         last = Some(ids);
     }
-    Err(Error::io("open", path)(io::Error::new(ErrorKind::Interrupted, "it is rotated too often to be read")))
+    Err(Error::io("open", path)(io::Error::new(ErrorKind::Interrupted, "the log is rotated too often to be read")))
 }
 
 /// Opens the log's files, newest first. Tolerates a gap of one number, which occurs while a rotation renames the files.

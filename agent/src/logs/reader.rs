@@ -93,7 +93,7 @@ impl Reader {
             return self.enter_next();
         }
         let Some(id) = self.current.as_ref().map(|position| position.id) else { return self.move_on() };
-        if FileId::at(&self.path).map_err(Error::io("look at", &self.path))? == Some(id) {
+        if FileId::at(&self.path).map_err(Error::io("stat", &self.path))? == Some(id) {
             return Ok(Progress::Drained);
         }
         // The file has been rotated and no longer grows. Read what was written just before the rotation.
@@ -138,7 +138,7 @@ impl Reader {
 
     fn enter_next(&mut self) -> Result<Progress> {
         let Some(file) = self.next.pop_front() else { return Ok(Progress::Drained) };
-        self.current = Some(Position::at(file, 0).map_err(Error::io("look at", &self.path))?);
+        self.current = Some(Position::at(file, 0).map_err(Error::io("read", &self.path))?);
         Ok(Progress::More)
     }
 }

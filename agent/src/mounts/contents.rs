@@ -14,7 +14,7 @@ use crate::{Error, Result};
 /// Mounts the tmpfs for secrets, unless a previous daemon has already mounted it. Swapping is disabled if the kernel
 /// supports that (`noswap`, Linux 6.4).
 pub fn mount_secrets(dir: &Path) -> Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("make", dir))?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("create", dir))?;
     let fs = rustix::fs::statfs(dir).map_err(Error::io("inspect", dir))?;
     let parent = dir.parent().and_then(|parent| rustix::fs::stat(parent).ok()).map(|stat| stat.st_dev);
     let own = rustix::fs::stat(dir).map_err(Error::io("inspect", dir))?.st_dev;
@@ -45,7 +45,7 @@ impl Contents {
             [("secrets", self.secrets.len(), spec.secrets.len()), ("configs", self.configs.len(), spec.configs.len())]
         {
             if given > 0 && given != wanted {
-                let reason = format!("there are {wanted} of them, and contents of {given}");
+                let reason = format!("the container has {wanted} of them, but {given} payloads were provided");
                 return Err(Error::Spec { key: kind, value: given.to_string(), reason });
             }
         }

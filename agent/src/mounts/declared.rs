@@ -56,7 +56,7 @@ pub fn point(record: &Record, index: usize, mount: &Mount, sources: &Sources<'_>
         }
         MountSource::Tmpfs { size, mode, options } => Ok(tmpfs(mount, *size, *mode, options)),
         MountSource::VolumesOf { container } => {
-            let reason = "its mounts were not taken over when this container was made".into();
+            let reason = "the other container's mounts were not resolved when this container was created".into();
             Err(Error::Spec { key: "volumes_from", value: container.clone(), reason })
         }
     }
@@ -78,7 +78,7 @@ fn host_path(path: &str, create: bool) -> Result<PathBuf> {
         return Err(Error::Spec { key: "bind source", value: path.into(), reason });
     }
     if create && !source.exists() {
-        fs::create_dir_all(source).map_err(Error::io("make", source))?;
+        fs::create_dir_all(source).map_err(Error::io("create", source))?;
     }
     if !source.exists() {
         return Err(Error::BindSource { path: source.into() });
@@ -135,7 +135,8 @@ fn part(
     name: &str,
     sources: &Sources<'_>,
 ) -> Result<PathBuf> {
-    let refused = |errno| Error::Volume { name: name.into(), reason: format!("its subpath {subpath:?}: {errno}") };
+    let refused =
+        |errno| Error::Volume { name: name.into(), reason: format!("cannot open subpath {subpath:?}: {errno}") };
     let root = rustix::fs::open(whole, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
         .map_err(Error::io("open", whole))?;
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
@@ -155,7 +156,7 @@ fn part(
     let mount = |point: &Path| {
         if is_file {
             // A file can only be mounted on a file.
-            fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(Error::io("make", point))?;
+            fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(Error::io("create", point))?;
         }
         attach(&found, point)
     };

@@ -77,7 +77,7 @@ impl Driver {
                 }
                 other => {
                     return refused(format!(
-                        "driver option {other} is not one of the local driver's: type, o and device"
+                        "unknown driver option {other}: the local driver supports type, o and device"
                     ));
                 }
             }
@@ -90,10 +90,10 @@ impl Driver {
         let (flags, data) = split(options);
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
-                return refused(format!("its device {device:?} must be an absolute path"));
+                return refused(format!("device {device:?} must be an absolute path"));
             }
             if !data.is_empty() {
-                return refused(format!("option {data:?} means nothing for a bind"));
+                return refused(format!("option {data:?} is not valid for a bind mount"));
             }
             if (flags - MsFlags::MS_REC) == MsFlags::MS_BIND {
                 return Ok(Self::Path(device.into()));
@@ -107,7 +107,9 @@ impl Driver {
         let system = FileSystem { kind: kind.into(), device: device.into(), flags, data };
         let is_host = |host: &str| host.bytes().all(|b| b.is_ascii_alphanumeric() || b".:-_".contains(&b));
         if kind.starts_with("nfs") && !system.server().is_some_and(|host| !host.is_empty() && is_host(host)) {
-            return refused("an NFS volume needs its server: o=addr=192.0.2.1 (or a name) and device=:/path".into());
+            return refused(
+                "an NFS volume needs a server: use o=addr=192.0.2.1 (or a hostname) and device=:/path".into(),
+            );
         }
         Ok(Self::Mounted(system))
     }

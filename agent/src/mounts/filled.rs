@@ -31,7 +31,7 @@ pub struct Facts<'a> {
 /// Returns [`Error::Template`], which names the file and never includes secret data.
 pub fn fill(kind: &'static str, name: &str, text: &[u8], facts: &Facts<'_>) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
-    let text = std::str::from_utf8(text).map_err(|_| failed("it is not text".into()))?;
+    let text = std::str::from_utf8(text).map_err(|_| failed("it is not text (invalid UTF-8)".into()))?;
     let template = Template::parse_with(text, &["env", "secret", "config"]);
     let template = template.map_err(|error| failed(error.to_string()))?;
     let find = |function: &str, wanted: &str| find(function, wanted, facts);

@@ -63,7 +63,7 @@ impl HeldMounts {
                 fs::remove_file(point).map_err(Error::io("remove", point))?;
             }
             let made = fs::DirBuilder::new().recursive(true).mode(0o755).create(point);
-            made.map_err(Error::io("make", point))?;
+            made.map_err(Error::io("create", point))?;
             make(point)?;
         }
         self.adopt(point, holder);
@@ -120,7 +120,7 @@ impl HeldMounts {
         // Containers have their own copies of the mount. A lazy unmount removes the host's copy even if the filesystem
         // is busy.
         if let Err(errno) = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-            tracing::warn!(point = %point.display(), %errno, "a volume's file system stays mounted");
+            tracing::warn!(point = %point.display(), %errno, "failed to unmount a volume's file system");
             return;
         }
         if point.starts_with(real(&self.root)) || point.starts_with(&self.root) {
@@ -216,7 +216,7 @@ pub fn attach(found: &OwnedFd, point: &Path) -> Result<()> {
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_RECURSIVE
         | OpenTreeFlags::AT_EMPTY_PATH;
-    let tree = open_tree(found, "", flags).map_err(Error::io("copy the mount for", point))?;
+    let tree = open_tree(found, "", flags).map_err(Error::io("clone the mount for", point))?;
     move_mount(&tree, "", rustix::fs::CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
         .map_err(Error::io("mount on", point))
 }

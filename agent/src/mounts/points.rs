@@ -173,7 +173,7 @@ fn own_files(record: &Record, names: &Names, sources: &Sources<'_>) -> Result<Ve
         return Ok(["hosts", "hostname", "resolv.conf"].map(shared).to_vec());
     }
     let dir = sources.paths.files(record.id);
-    fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("make", &dir))?;
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("create", &dir))?;
     let spec = &record.spec;
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let shares_host = record.network == NetworkMode::Host;

@@ -61,7 +61,7 @@ pub fn relabel(path: &Path, relabel: Relabel, record: &Record) -> Result<()> {
 fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
     let real = std::fs::canonicalize(path).map_err(Error::io("find", path))?;
     if HOSTS_OWN.iter().any(|own| real == Path::new(own)) {
-        let reason = format!("the option {} would give the host's own files another SELinux label", relabel.letter());
+        let reason = format!("option {} would change the SELinux label of a host system directory", relabel.letter());
         return Err(Error::Spec { key: "bind source", value: path.display().to_string(), reason });
     }
     Ok(())

@@ -94,7 +94,7 @@ impl Volumes {
             if entry.file_name().to_string_lossy().starts_with(GONE)
                 && let Err(error) = unmount_all(&entry.path()).and_then(|()| remove_tree(&entry.path()))
             {
-                tracing::warn!(path = %entry.path().display(), %error, "what is left of a volume stays");
+                tracing::warn!(path = %entry.path().display(), %error, "failed to delete the files of a removed volume");
             }
         }
     }
@@ -176,8 +176,7 @@ impl Volumes {
             return Ok(false);
         }
         if spec.external {
-            let reason =
-                "it is declared external, and this node has none of that name; create it with `orca volume create`";
+            let reason = "it is declared external but does not exist on this node; create it with `orca volume create`";
             return Err(Error::Volume { name: name.into(), reason: reason.into() });
         }
         records.insert(name.clone(), wanted);
@@ -207,13 +206,13 @@ impl Volumes {
             Driver::Path(path) if path.exists() => {
                 if let Some((image, target)) = fill.filter(|_| path.is_dir() && is_empty(&path)) {
                     // Resolve symlinks first, because the copy does not follow a symlink at its destination.
-                    let dir = fs::canonicalize(&path).map_err(Error::io("look for", &path))?;
+                    let dir = fs::canonicalize(&path).map_err(Error::io("resolve", &path))?;
                     fill_in_place(image, target, &dir)?;
                 }
                 return Ok(path);
             }
             Driver::Path(path) => {
-                let reason = format!("its device {} does not exist", path.display());
+                let reason = format!("device {} does not exist", path.display());
                 return Err(Error::Volume { name: name.into(), reason });
             }
             Driver::Mounted(system) => {
@@ -292,7 +291,7 @@ impl Volumes {
         let gone = gone.ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         match fs::rename(&dir, &gone) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            renamed => renamed.map_err(Error::io("move away", &dir))?,
+            renamed => renamed.map_err(Error::io("rename", &dir))?,
         }
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         Ok(Taken { record, gone })
@@ -346,7 +345,7 @@ fn fill_in_place(image: &MergedRoot, path: &str, dir: &Path) -> Result<()> {
 }
 
 fn make_dir(dir: &Path) -> Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(Error::io("make", dir))
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(Error::io("create", dir))
 }
 
 fn remove_tree(dir: &Path) -> Result<()> {

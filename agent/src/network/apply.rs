@@ -54,7 +54,7 @@ impl Applied {
     /// Returns the error, if any, that affects the container `id` or its published `ports`.
     pub fn verdict(&self, id: ContainerId, ports: &[PortSpec]) -> Result<()> {
         if let Some(reason) = &self.whole {
-            return Err(Error::Port(format!("the node's network could not be set up: {reason}")));
+            return Err(Error::Port(format!("cannot set up the node's network: {reason}")));
         }
         if let Some(reason) = self.containers.get(&id) {
             return Err(Error::Port(reason.clone()));
@@ -146,7 +146,7 @@ impl Networks {
             }
             failed = applied.whole.is_some();
             if let Some(reason) = &applied.whole {
-                tracing::error!(%reason, "the node's network could not be set up");
+                tracing::error!(%reason, "failed to set up the node's network");
             }
             self.applied.send_replace(applied);
         }
@@ -209,7 +209,7 @@ impl Networks {
                 }
             }
             Ok(Err(error)) => applied.whole = Some(error.to_string()),
-            Err(_) => applied.whole = Some("a worker thread ended in the middle of it".into()),
+            Err(_) => applied.whole = Some("worker thread terminated unexpectedly".into()),
         }
         if applied.whole.is_none() {
             self.tell_netd(Tables::new(names, &node_plan), &mut applied).await;
@@ -240,7 +240,7 @@ impl Networks {
         for chain in &passage.opened {
             tracing::info!(
                 chain,
-                "the host drops forwarded packets by default: rules marked \"orca\" let containers' through"
+                "the host drops forwarded packets by default; added rules marked \"orca\" to allow container traffic"
             );
         }
         let before = std::mem::replace(&mut *self.passage.lock().unwrap_or_else(PoisonError::into_inner), passage);
@@ -274,7 +274,8 @@ impl Networks {
     pub(super) fn refusals(&self) -> Vec<String> {
         let warning = |chain: &String| super::obstacles::refusal(chain, &self.key.device_prefix());
         let failure = self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let failure = failure.map(|reason| format!("containers here do not reach those of other nodes: {reason}"));
+        let failure =
+            failure.map(|reason| format!("containers on this node cannot reach containers on other nodes: {reason}"));
         self.closed_chains().iter().map(warning).chain(failure).collect()
     }
 
@@ -284,8 +285,7 @@ impl Networks {
         let chains = passage.guarded.iter().cloned().collect::<Vec<_>>().join(", ");
         (!chains.is_empty()).then(|| {
             format!(
-                "the host refuses incoming packets unless a rule of its own lets them in ({chains}), also at published ports: allow them \
-                 there, as with `ufw allow 8080/tcp` or `firewall-cmd --add-port=8080/tcp`"
+                "the host firewall rejects incoming traffic by default ({chains}), including to published ports: allow each port, for example with `ufw allow 8080/tcp` or `firewall-cmd --add-port=8080/tcp`"
             )
         })
     }
@@ -327,7 +327,9 @@ impl Networks {
                 self.watch_netd();
                 let before = self.netd_process.swap(client.pid(), Ordering::Relaxed);
                 if before != 0 && before != client.pid() {
-                    let what = format!("netd, process {before}, is gone; another one answers names and holds ports");
+                    let what = format!(
+                        "netd (PID {before}) exited; a new netd process now serves DNS and holds the published ports"
+                    );
                     self.repairs.note(&Difference { part: Part::Names, what });
                 }
                 client
@@ -363,7 +365,7 @@ impl Networks {
         *slot = None;
         let kernel = self.kernel.clone();
         let done = tokio::task::spawn_blocking(move || kernel.teardown_all());
-        let report = done.await.map_err(|_| Error::Thread("taking the network down"))??;
+        let report = done.await.map_err(|_| Error::Thread("tearing down the network"))??;
         if let Ok(client) = net::netd::Client::connect(self.paths.run()).await {
             client.shutdown().await?;
         }
@@ -388,7 +390,7 @@ fn note(applied: &mut Applied, plan: &NodePlan, item: &str, error: &str) {
             return;
         }
     }
-    tracing::warn!(item, error, "a part of the node's network could not be set up");
+    tracing::warn!(item, error, "failed to set up part of the node's network");
 }
 
 #[cfg(test)]

@@ -55,7 +55,8 @@ impl Networks {
         let fail = |reason: String| Error::NoAddress { network: network.name.clone(), reason };
         if spec.mac_address.is_some() && matches!(network.link.link, Link::Ipvlan { .. }) {
             return Err(fail(
-                "devices of an ipvlan network have the link address of their parent: leave the other out".into(),
+                "interfaces on an ipvlan network use the MAC address of their parent; do not specify a MAC address"
+                    .into(),
             ));
         }
         let of_network = |all: &[(NetworkId, IpAddr)]| -> Vec<IpAddr> {
@@ -97,13 +98,15 @@ impl Networks {
                     addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
                 }
                 (None, Some(address)) => {
-                    return Err(fail(format!("it has no subnet of the family of the fixed address {address}")));
+                    return Err(fail(format!(
+                        "the network has no subnet in the address family of static address {address}"
+                    )));
                 }
                 (None, None) => {}
             }
         }
         if addresses.is_empty() {
-            return Err(fail("it has no subnet".into()));
+            return Err(fail("the network has no subnet".into()));
         }
         Ok(Attachment { network: network.id, addresses })
     }
@@ -122,7 +125,9 @@ pub fn held_elsewhere(assigned: &Assignments, node: NodeId, network: &Served, ad
 }
 
 fn taken(holder: &str, address: IpAddr) -> String {
-    format!("container {holder} of another node has address {address}: choose another one, or make that container anew")
+    format!(
+        "address {address} is in use by container {holder} on another node: choose a different address, or recreate that container"
+    )
 }
 
 /// Chooses an address in `subnet`: `fixed` if given, else `kept` (the previous address) if it is still available, else
@@ -160,10 +165,10 @@ mod tests {
             choose(subnet, &[subnet], (&used, &resting), fixed.map(address), kept.map(address)).ok()
         };
         assert_eq!(chosen(2..6, None, None), Some(address(6)));
-        assert_eq!(chosen(2..7, None, None), Some(address(2)), "no other is left");
+        assert_eq!(chosen(2..7, None, None), Some(address(2)), "no other address is free");
         assert_eq!(chosen(2..6, Some(3), None), Some(address(3)));
-        assert_eq!(chosen(2..6, None, Some(3)), Some(address(3)), "its own");
-        assert_eq!(chosen(2..6, None, Some(1)), Some(address(6)), "another one runs with it");
+        assert_eq!(chosen(2..6, None, Some(3)), Some(address(3)), "keeps its previous address");
+        assert_eq!(chosen(2..6, None, Some(1)), Some(address(6)), "a running container has its previous address");
         assert_eq!(chosen(2..6, Some(1), None), None);
     }
 }

@@ -28,16 +28,20 @@ fn of_fault(inputs: &Inputs<'_>, Fault { item, error }: &Fault) -> Denial {
     match *item {
         Item::Network(id) => {
             let is_on = |active: &Active| active.attachments.iter().any(|on| on.network == id);
-            (containers(inputs, is_on), format!("a network cannot be on this node: {error}"))
+            (containers(inputs, is_on), format!("cannot create a network on this node: {error}"))
         }
         Item::Attachment(id, _) => {
             let name = inputs.active.get(&id).map(|active| active.name.as_str()).unwrap_or_default();
-            (vec![id], format!("container {name} is not connected to one of its networks: {error}; make it anew"))
+            (
+                vec![id],
+                format!("container {name} is not connected to one of its networks: {error}; recreate the container"),
+            )
         }
         Item::Vip(address) => {
             let has = |service: &&ServiceEndpoint| service.networks.iter().any(|on| on.vips.contains(&address));
             let name = services().find(has).map(|service| service.name.as_str()).unwrap_or_default();
-            let reason = format!("on this node the name of service {name} leads to its tasks one by one: {error}");
+            let reason =
+                format!("on this node, service {name} resolves to its task addresses instead of its VIP: {error}");
             (Vec::new(), reason)
         }
         Item::Port(protocol, published, host_ip) => {
@@ -48,7 +52,7 @@ fn of_fault(inputs: &Inputs<'_>, Fault { item, error }: &Fault) -> Denial {
             let is_meant = |active: &Active| {
                 active.ports.iter().any(is_it) || active.service.is_some_and(|service| publish.contains(&service))
             };
-            (containers(inputs, is_meant), format!("a port is not published on this node: {error}"))
+            (containers(inputs, is_meant), format!("cannot publish a port on this node: {error}"))
         }
     }
 }
@@ -62,8 +66,7 @@ fn unpublished(inputs: &Inputs<'_>) -> Vec<Denial> {
         let taken = |port: &PortSpec| Some((port.published?, port.protocol, holder(&own, port)?));
         let (port, protocol, name) = service.ports.iter().filter(is_here).find_map(taken)?;
         let reason = format!(
-            "service {} does not publish port {port}/{protocol} on this node: container {name} has it; remove that one, or publish \
-             another port",
+            "service {} cannot publish port {port}/{protocol} on this node: container {name} is using it; remove that container, or publish a different port",
             service.name
         );
         Some((tasks, reason))

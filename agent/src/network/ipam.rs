@@ -37,25 +37,25 @@ pub struct Taken {
 /// The reason a network's addressing options are invalid or cannot be satisfied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("its subnet {subnet} overlaps {other} of {by}; choose another with --subnet")]
+    #[error("subnet {subnet} overlaps {other} of {by}; choose another with --subnet")]
     Overlap { subnet: IpSubnet, other: IpSubnet, by: String },
     #[error("no free /{prefix} is left in {pool}; remove networks, or choose a subnet with --subnet")]
     Exhausted { prefix: u8, pool: String },
-    #[error("{what} {value} lies in none of its subnets")]
+    #[error("{what} {value} is outside the network's subnets")]
     Outside { what: &'static str, value: String },
     #[error("{what} {value} is not a usable address of subnet {subnet}")]
     Unusable { what: String, value: IpAddr, subnet: IpSubnet },
-    #[error("subnet {0} is asked for besides another; a network has one subnet of a family")]
+    #[error("cannot add subnet {0}: a network can have only one subnet per address family")]
     Second(IpSubnet),
-    #[error("{what} {value} is given twice for subnet {subnet}")]
+    #[error("duplicate {what} {value} for subnet {subnet}")]
     Twice { what: &'static str, value: String, subnet: IpSubnet },
     #[error("subnet {0} is too small: it needs an address for the node and one for a container")]
     Small(IpSubnet),
-    #[error("subnet {0} is asked for, but the network is to have no {1}: {2}")]
+    #[error("subnet {0} was specified, but the network has no {1}: {2}")]
     OtherFamily(IpSubnet, &'static str, &'static str),
-    #[error("it is to have neither IPv4 nor IPv6")]
+    #[error("the network has neither IPv4 nor IPv6 enabled")]
     NoFamily,
-    #[error("subnet {0} is link-local or multicast: those addresses are the link's own; choose one of fd00::/8")]
+    #[error("subnet {0} is link-local or multicast and cannot be used for a network; choose a subnet in fd00::/8")]
     LinkLocal(IpSubnet),
 }
 
@@ -72,7 +72,7 @@ pub fn pools(
     }
     let is_other = |subnet: &&IpSubnet| !families.iter().any(|family| family.has(subnet));
     if let Some(subnet) = wanted.subnets.iter().find(is_other) {
-        let [family, hint] = if subnet.is_ipv4() { ["IPv4", "leave --ipv4=false out"] } else { ["IPv6", "add --ipv6"] };
+        let [family, hint] = if subnet.is_ipv4() { ["IPv4", "omit --ipv4=false"] } else { ["IPv6", "add --ipv6"] };
         return Err(Refusal::OtherFamily(*subnet, family, hint));
     }
     let mut subnets = Vec::new();
@@ -201,7 +201,11 @@ mod tests {
         assert_eq!(of_bridge(usual, None, &[subnet("172.30.4.0/24")]), next);
         assert_eq!(of_bridge(usual, None, &[subnet("172.30.4.0/24"), next]), subnet("172.29.0.0/16"));
         let held = |text: &str| text.parse().ok();
-        assert_eq!(of_bridge(usual, held("172.30.0.2"), &[subnet("172.30.4.0/24")]), usual, "containers keep theirs");
+        assert_eq!(
+            of_bridge(usual, held("172.30.0.2"), &[subnet("172.30.4.0/24")]),
+            usual,
+            "existing containers keep their subnet"
+        );
         assert_eq!(of_bridge(usual, held("172.31.0.2"), &[]), next);
     }
 
@@ -225,7 +229,7 @@ mod tests {
             (&[Family::V6], &["fe80::/64"], "link-local"),
             (&[Family::V6], &["fd00:7::/127"], "too small"),
             (&[Family::V6], &["fd12:3456:789a::/56"], "network front"),
-            (&[Family::V6], &["fd00:7::/64", "fd00:8::/64"], "one subnet of a family"),
+            (&[Family::V6], &["fd00:7::/64", "fd00:8::/64"], "one subnet per address family"),
         ] {
             let error = of(families, subnets).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
@@ -260,12 +264,12 @@ mod tests {
         assert_eq!((pool.range, pool.gateway.to_string()), (Some(subnet("192.0.2.128/25")), "192.0.2.254".into()));
         assert_eq!(pools(&wanted("", "", "192.0.2.1"), &[]).unwrap()[0].gateway.to_string(), "192.0.2.2");
         for (range, gateway, auxiliary, words) in [
-            ("192.0.3.0/25", "", "", "IP range 192.0.3.0/25 lies in none"),
+            ("192.0.3.0/25", "", "", "IP range 192.0.3.0/25 is outside"),
             ("192.0.0.0/16", "", "", "IP range 192.0.0.0/16"),
             ("", "192.0.2.255", "", "gateway 192.0.2.255 is not a usable"),
-            ("", "198.51.100.1", "", "gateway 198.51.100.1 lies in none"),
+            ("", "198.51.100.1", "", "gateway 198.51.100.1 is outside"),
             ("", "", "198.51.100.1", "router=198.51.100.1"),
-            ("", "192.0.2.1", "192.0.2.1", "router=192.0.2.1 is given twice"),
+            ("", "192.0.2.1", "192.0.2.1", "duplicate address router=192.0.2.1"),
         ] {
             let error = pools(&wanted(range, gateway, auxiliary), &[]).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");

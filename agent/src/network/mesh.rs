@@ -52,7 +52,7 @@ impl Networks {
         }
         let known = async { Client::connect(self.paths.run()).await?.known_peers().await };
         known.await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "netd does not tell of the other nodes");
+            tracing::debug!(%error, "failed to get peer state from netd");
             Vec::new()
         })
     }
@@ -84,12 +84,12 @@ impl Networks {
             if asked != now || Instant::now() >= again {
                 let longest = self.device_mtu().filter(|_| !ends.is_empty());
                 let look = move || Ok(longest.and_then(|longest| net::probe::longest_to(&ends, longest)));
-                let way = blocking("asking how long packets to other nodes may be", look).await.ok().flatten();
+                let way = blocking("probing the path MTU to other nodes", look).await.ok().flatten();
                 let (way, is_all) = self.try_way(way.unwrap_or_default()).await;
                 let next = if asked == now { AGAIN.min(pause * 2) } else { SOON };
                 pause = if is_all { AGAIN } else { next };
                 if self.way.swap(way, Ordering::Relaxed) != way {
-                    tracing::debug!(bytes = way, "the longest packet that the ways to other nodes take");
+                    tracing::debug!(bytes = way, "path MTU to other nodes changed");
                     self.want();
                 }
                 (asked, again) = (now, Instant::now() + pause);
@@ -115,7 +115,7 @@ impl Networks {
             Ok(Lengths { longest: Some(came), silent }) if came < longest => (way.min(came + OVERHEAD), silent == 0),
             Ok(Lengths { silent, .. }) => (way, silent == 0),
             Err(error) => {
-                tracing::debug!(%error, "netd does not try how long packets may be");
+                tracing::debug!(%error, "netd failed to probe the path MTU");
                 (way, false)
             }
         }
@@ -127,12 +127,11 @@ impl Networks {
         let renewed = async { Client::connect(self.paths.run()).await?.renew_key().await };
         match renewed.await {
             Ok(()) => {
-                let what =
-                    "another node had this one's key in the network between nodes: this one has another now".into();
+                let what = "another node was using this node's WireGuard key; generated a new key".into();
                 self.repairs.note(&Difference { part: Part::Peer, what });
                 self.apply_now().await;
             }
-            Err(error) => tracing::warn!(%error, "this node gets no other key in the network between nodes"),
+            Err(error) => tracing::warn!(%error, "failed to generate a new WireGuard key"),
         }
     }
 
@@ -144,8 +143,7 @@ impl Networks {
         let before = std::mem::replace(&mut *self.twin.lock().unwrap_or_else(PoisonError::into_inner), twin);
         if let Some((node, at)) = twin.zip(at).filter(|_| before != twin) {
             self.repairs.complain("conflict", format!(
-                "node {node} says that other nodes reach it at {at}, as this one does: they reach one of the two at most. Remove it if it is \
-                 gone (`orca node rm`), else give each machine an address of its own, or say which it is with `--data-path-addr` when it joins"
+                "node {node} advertises the same address as this node, {at}, so other nodes can reach at most one of the two. If that node no longer exists, remove it (`orca node rm`). Otherwise give each machine a unique address, or set `--data-path-addr` when joining"
             ));
         }
     }
@@ -165,7 +163,7 @@ impl Networks {
         let before =
             std::mem::replace(&mut *self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner), failure.clone());
         if let Some(reason) = failure.filter(|reason| before.as_ref() != Some(reason)) {
-            tracing::error!(reason, "containers here do not reach those of other nodes");
+            tracing::error!(reason, "containers on this node cannot reach containers on other nodes");
         }
     }
 }

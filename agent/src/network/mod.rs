@@ -283,7 +283,10 @@ impl Networks {
         let mut specs: Vec<AttachmentSpec> = Vec::new();
         for (spec, network) in self.resolve(mode, true)? {
             if specs.iter().any(|other| other.network == network.name) {
-                return Err(Error::Network { name: network.name, reason: "it is named twice".into() });
+                return Err(Error::Network {
+                    name: network.name,
+                    reason: "the network is specified more than once".into(),
+                });
             }
             specs.push(AttachmentSpec { network: network.name, ..spec });
         }
@@ -311,8 +314,7 @@ impl Networks {
         let is_elsewhere = |(_, network): &(_, Served)| network.link.link.parent().is_some();
         if let Some((_, first)) = networks.first().filter(|_| !ports.is_empty() && networks.iter().all(is_elsewhere)) {
             let reason =
-                "its containers have addresses of the network that its parent device is in, and are reached there: \
-                          leave --publish out"
+                "cannot publish ports: containers on this network are reached directly at their addresses on the parent interface's network; omit --publish"
                     .into();
             return Err(Error::Network { name: first.name.clone(), reason });
         }
@@ -374,7 +376,7 @@ impl Networks {
             Some(NetworkOwner::Of(other)) => userns::create(&netns, &userns, userns::Owner::Of(other)),
         })
         .await;
-        let made = made.map_err(|_| Error::Thread("making a network namespace")).and_then(|made| Ok(made?));
+        let made = made.map_err(|_| Error::Thread("creating a network namespace")).and_then(|made| Ok(made?));
         if made.is_err() {
             self.remove(record.id, generation).await;
         }
@@ -419,7 +421,7 @@ impl Networks {
         let (key, netns) = (self.key.clone(), self.paths.netns(record.id, generation));
         let done = tokio::task::spawn_blocking(move || net::netlink::shed(&key, &netns, &wanted)).await;
         if let Ok(Err(error)) = done {
-            tracing::warn!(container = %record.name, %error, "a device of a network that it has left stays in it");
+            tracing::warn!(container = %record.name, %error, "failed to remove the container's interface on a disconnected network");
         }
     }
 
@@ -508,10 +510,10 @@ impl Networks {
         match done.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(container = %id.short(), %error, "a network namespace could not be removed")
+                tracing::warn!(container = %id.short(), %error, "failed to remove network namespace")
             }
             Err(_) => {
-                tracing::warn!(container = %id.short(), "a worker thread ended while it removed a network namespace")
+                tracing::warn!(container = %id.short(), "worker thread terminated while removing a network namespace")
             }
         }
         if ours.is_some_and(|active| !active.attachments.is_empty()) {
@@ -531,7 +533,7 @@ impl Networks {
             for path in entries.map(|entry| entry.path()).filter(|path| !is_used(path)) {
                 let userns = networks.paths.userns(&path);
                 if let Err(error) = netns::remove(&path).and(userns::remove(&userns)) {
-                    tracing::warn!(path = %path.display(), %error, "a stale network namespace could not be removed");
+                    tracing::warn!(path = %path.display(), %error, "failed to remove stale network namespace");
                 }
             }
             networks.kernel.is_bare()
@@ -539,11 +541,11 @@ impl Networks {
         let is_bare = match swept.await {
             Ok(Ok(is_bare)) => is_bare,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "it cannot be seen what an earlier daemon left of the network");
+                tracing::warn!(%error, "failed to read network state left by the previous daemon");
                 false
             }
             Err(_) => {
-                tracing::warn!("a worker thread ended while it removed stale network namespaces");
+                tracing::warn!("worker thread terminated while removing stale network namespaces");
                 false
             }
         };

@@ -20,20 +20,17 @@ use crate::executor::blocking;
 pub fn refusal(chain: &str, devices: &str) -> String {
     let remedy = match chain.split_once(' ') {
         Some(("firewalld", _)) => {
-            format!(
-                "`firewall-cmd --permanent --zone=trusted --add-interface={devices}+ && firewall-cmd --reload` does"
-            )
+            format!("run `firewall-cmd --permanent --zone=trusted --add-interface={devices}+ && firewall-cmd --reload`")
         }
         Some((program @ ("iptables-legacy" | "ip6tables-legacy"), chain)) => {
             // Place the rule after the host's own rules, but before ufw's default reject.
             let place = if chain == "FORWARD" { "-A" } else { "-I" };
-            format!("`for way in i o; do {program} {place} {chain} -$way {devices}+ -j ACCEPT; done` does")
+            format!("run `for way in i o; do {program} {place} {chain} -$way {devices}+ -j ACCEPT; done`")
         }
-        _ => "a rule before the one that refuses does".into(),
+        _ => "add an accept rule before the rule that rejects them".into(),
     };
     format!(
-        "the host's packet filter refuses forwarded packets ({chain}): until it lets devices {devices}* through, containers may not \
-         reach the outside, nor be reached at published ports; {remedy}"
+        "the host firewall rejects forwarded packets ({chain}): until it allows interfaces {devices}*, containers may be unable to reach external hosts or be reached on published ports; {remedy}"
     )
 }
 
@@ -71,15 +68,14 @@ fn named(network: &Served) -> Vec<(IpSubnet, String)> {
 fn advice(network: &str) -> &'static str {
     match network {
         BRIDGE => "use another network with --network, or restart the daemon, which then chooses another subnet",
-        _ => "make the network anew, or give it another subnet",
+        _ => "recreate the network, or give it a different subnet",
     }
 }
 
 fn left_out(network: &str, subnet: IpSubnet, other: IpSubnet, holder: &str) -> String {
     let advice = advice(network);
     format!(
-        "network {network} cannot be on this node: its subnet {subnet} overlaps with {other}, which the node has already \
-         ({holder}); {advice}"
+        "cannot create network {network} on this node: its subnet {subnet} overlaps with {other}, which the node already uses ({holder}); {advice}"
     )
 }
 
@@ -109,15 +105,15 @@ impl Networks {
         let networks = plan::networks(&Inputs { left_out: &all, ..*inputs });
         let found = self.kernel.obstacles(&networks);
         let found = found.unwrap_or_else(|error| {
-            tracing::warn!(%error, "it cannot be seen whether networks are in the host's way");
+            tracing::warn!(%error, "failed to check networks for overlaps with host subnets");
             Vec::new()
         });
         let reason = |Overlap { network, name, subnet, other, device }: Overlap| {
-            (network, left_out(&name, subnet, other, &format!("device {device}")))
+            (network, left_out(&name, subnet, other, &format!("interface {device}")))
         };
         all.extend(found.into_iter().map(reason));
         let without_ipv6 = |network: &NetworkPlan| {
-            (network.id, format!("network {} cannot be on this node: {}", network.name, net::Error::NoIpv6))
+            (network.id, format!("cannot create network {} on this node: {}", network.name, net::Error::NoIpv6))
         };
         all.extend(self.kernel.without_ipv6(&networks).unwrap_or_default().into_iter().map(without_ipv6));
         let before = self.state().left_out.clone();
@@ -144,12 +140,11 @@ impl Networks {
         let networks = self.inputs(plan::networks);
         let kernel = self.kernel.clone();
         let (overlaps, host) =
-            blocking("looking at the host's routes", move || Ok(kernel.surroundings(&networks)?)).await?;
+            blocking("reading the host's routes", move || Ok(kernel.surroundings(&networks)?)).await?;
         let lies_over = |Overlap { name, subnet, other, device, .. }: Overlap| {
             let advice = advice(&name);
             format!(
-                "network {name} lies over what the host has: its subnet {subnet} overlaps with {other} of device {device}, \
-                 which does not reach containers, nor they it; {advice}"
+                "network {name} conflicts with the host: its subnet {subnet} overlaps with {other} on interface {device}, so containers and that subnet cannot reach each other; {advice}"
             )
         };
         let overlaps: Vec<String> = overlaps.into_iter().map(lies_over).collect();
@@ -162,7 +157,7 @@ impl Networks {
             std::iter::once(Served::from(&self.bridge)).chain(state.own.values().map(Served::from)).collect()
         };
         let own = own.iter().filter(|network| network.link.link.parent().is_none()).flat_map(named);
-        Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("device {device}"))))))
+        Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("interface {device}"))))))
     }
 
     /// Returns warnings about assignments that this node cannot fully apply, shown when a container is created.
@@ -175,7 +170,7 @@ impl Networks {
         let crowded = assigned.endpoints.values().filter(|endpoint| endpoint.backends.len() > MAX_BACKENDS);
         let crowded = crowded.map(|endpoint| {
             format!(
-                "service {} has {} tasks, and balancers lead to {MAX_BACKENDS} at most: the others get no connections",
+                "service {} has {} tasks, but load balancers support at most {MAX_BACKENDS}: the remaining tasks receive no connections",
                 endpoint.name,
                 endpoint.backends.len()
             )

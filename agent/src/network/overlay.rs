@@ -17,7 +17,7 @@ impl CreateNetwork {
         let refuse = |reason: String| Error::Network { name: name.clone(), reason };
         let link = LinkOptions::parse(&driver, &options).map_err(|error| refuse(error.to_string()))?.link;
         if link != Link::Routed {
-            return Err(refuse("a bridge device is on one node alone: leave the options for it out".into()));
+            return Err(refuse("a bridge interface is local to one node: omit the bridge options".into()));
         }
         check(&families, &wanted).map_err(refuse)?;
         let Wanted { subnets, ranges, gateways, auxiliary } = wanted;
@@ -32,7 +32,7 @@ impl CreateNetwork {
 fn check(families: &[Family], wanted: &Wanted) -> std::result::Result<(), String> {
     let Wanted { subnets, ranges, gateways, auxiliary } = wanted;
     if subnets.is_empty() && !(ranges.is_empty() && gateways.is_empty() && auxiliary.is_empty()) {
-        return Err("a range, a gateway and an auxiliary address need the subnet that they are in: --subnet".into());
+        return Err("an IP range, gateway or auxiliary address requires --subnet".into());
     }
     let given = families.iter().copied().filter(|family| subnets.iter().any(|subnet| family.has(subnet)));
     let given: Vec<Family> = given.collect();
@@ -83,12 +83,12 @@ mod tests {
             move |asked: &mut CreateNetwork| asked.options = [(key.to_owned(), value.to_owned())].into()
         };
         let refusals = [
-            (spec(&[Family::V4], &[], gateway), "need the subnet"),
-            (spec(&Family::ALL, &["fd00:7::/64"], gateway), "gateway 10.7.0.1 lies in none"),
+            (spec(&[Family::V4], &[], gateway), "requires --subnet"),
+            (spec(&Family::ALL, &["fd00:7::/64"], gateway), "gateway 10.7.0.1 is outside"),
             (spec(&[Family::V4], &["fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(&[Family::V4], &["10.7.0.0/24", "fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(&[], &[], |_| ()), "neither IPv4 nor IPv6"),
-            (spec(&[Family::V4], &[], option("orca.link", "l2")), "on one node alone"),
+            (spec(&[Family::V4], &[], option("orca.link", "l2")), "local to one node"),
             (spec(&[Family::V4], &[], option("colour", "red")), "colour=red"),
         ];
         for (refused, words) in refusals {

@@ -158,11 +158,12 @@ impl Networks {
                 // Invalidate the cached kernel state so that no VLAN interface is left behind if the network is
                 // rejected or removed immediately.
                 self.kernel.look_again();
-                made.and_then(|_| net::netlink::try_ipvlan(parent, link))
-                    .map_err(|error| format!("it cannot lie on {parent} (-o parent=DEVICE[.VLAN]): {error}"))
+                made.and_then(|_| net::netlink::try_ipvlan(parent, link)).map_err(|error| {
+                    format!("cannot use {parent} as the parent interface (-o parent=DEVICE[.VLAN]): {error}")
+                })
             }
             Link::Bridge { name: Some(name) } if net::netlink::has_device(name).map_err(unknown)? => {
-                Err(format!("there is a device {name} already, which is not Orca's: choose another name"))
+                Err(format!("interface {name} already exists and is not managed by Orca: choose a different name"))
             }
             Link::Bridge { .. } | Link::Routed => Ok(()),
         }
@@ -262,7 +263,7 @@ fn taken(list: &[NetworkView], foreign: Vec<(model::IpSubnet, String)>) -> Vec<T
         view.network.pools.iter().map(move |pool| Taken { by: by.clone(), subnet: pool.subnet })
     });
     let routes =
-        foreign.into_iter().map(|(subnet, device)| Taken { by: format!("the route of device {device}"), subnet });
+        foreign.into_iter().map(|(subnet, device)| Taken { by: format!("the route on interface {device}"), subnet });
     networks.chain(routes).collect()
 }
 
@@ -274,9 +275,9 @@ fn driver(name: &str) -> &'static str {
 fn check_driver(driver: &str) -> Result<(), &'static str> {
     Err(match driver {
         "" | "bridge" | "default" | "macvlan" | "ipvlan" => return Ok(()),
-        "host" => "driver host has one network only, which is there already: --network host",
-        "none" | "null" => "driver null has one network only, which is there already: --network none",
-        "overlay" => "driver overlay is for networks of the cluster, which its managers make and keep",
-        _ => "there are no driver plugins: only drivers bridge, macvlan and ipvlan",
+        "host" => "only one network can use the host driver, and it already exists: use --network host",
+        "none" | "null" => "only one network can use the null driver, and it already exists: use --network none",
+        "overlay" => "the overlay driver is only for swarm networks, which the managers create",
+        _ => "driver plugins are not supported: use bridge, macvlan or ipvlan",
     })
 }

@@ -22,7 +22,7 @@ impl Repairs {
 
     /// Logs a repair, emits an event for it and increments its counter.
     pub(super) fn note(&self, difference: &Difference) {
-        tracing::warn!("the node's network was changed by others and is put right: {difference}");
+        tracing::warn!("repaired an external change to the node's network: {difference}");
         let more = [("part", difference.part.word().to_owned()), ("what", difference.to_string())];
         self.events.record(Kind::Daemon, "repair", self.node.to_string(), &more);
         *self.counts.lock().unwrap_or_else(PoisonError::into_inner).entry(difference.part).or_default() += 1;
@@ -38,7 +38,7 @@ impl Repairs {
     pub fn metric(&self) -> Metric {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let each = Part::ALL.map(|part| (part.word().to_owned(), counts.get(&part).copied().unwrap_or_default()));
-        let help = "What others had changed of the node's network and was put right, by kind.";
+        let help = "Number of external changes to the node's network that were repaired, by kind.";
         Metric::counter("orca_network_repairs_total", help).of_each("part", each)
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: im
 fn the_plan_is_valid_and_the_way_out_is_the_first_open_network() {
     let plan = with(endpoint(EndpointMode::Vip, vec![]), active("tool", &[(2, 70), (1, 70)]), plan);
     plan.validate().unwrap();
-    assert_eq!(plan.networks.len(), 2, "the node's own network is not needed");
+    assert_eq!(plan.networks.len(), 2, "the unused default network is not planned");
     assert_eq!(plan.networks[0].subnets[0].gateway, address(1, 64));
     let interfaces: Vec<_> =
         plan.attachments.iter().map(|a| (a.interface.as_str(), a.ways_out == Family::ALL[..1])).collect();
@@ -154,9 +154,9 @@ fn published_ports_lead_to_who_serves() {
         let port = plan.ports.iter().find(|port| port.published == published).unwrap();
         port.backends.iter().map(|backend| backend.ip()).collect::<Vec<_>>()
     };
-    assert_eq!(backends(80), [address(1, 65)], "there is no way to the other node");
-    assert_eq!(backends(81), [address(1, 65)], "only this node's");
-    assert_eq!(backends(8080), [address(1, 70)], "who has a port keeps it");
+    assert_eq!(backends(80), [address(1, 65)], "without a mesh, remote tasks are not backends");
+    assert_eq!(backends(81), [address(1, 65)], "a host-mode port targets only local tasks");
+    assert_eq!(backends(8080), [address(1, 70)], "the standalone container keeps its port");
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     assert_eq!(backends(&plan, 80), Some([address(1, 65), address(1, 66), address(7, 80)].map(IpAddr::from).into()));
     assert_eq!(backends(&plan, 81), Some(vec![address(1, 65).into()]));
     let mesh = plan.mesh.unwrap();
-    assert_eq!(mesh.mesh.mtu, 1400, "as much as the other one takes");
+    assert_eq!(mesh.mesh.mtu, 1400, "the MTU is limited by the peer's");
     let away: Vec<_> = mesh.crossing.away.keys().copied().collect();
     assert_eq!(away, [address(1, 66), address(7, 80)]);
     assert!(mesh.crossing.away.values().all(|ports| *ports == [(Protocol::Tcp, 80, mesh.mesh.peers[0].zone)].into()));
@@ -228,7 +228,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     let mut six = assigned.clone();
     let any = Some(std::net::Ipv6Addr::UNSPECIFIED.into());
     six.endpoints.values_mut().for_each(|endpoint| endpoint.ports[0].host_ip = any);
-    assert_eq!(backends(&look(&six), 80), Some([65, 66].map(|last| address(1, last).into()).into()), "by netd");
+    assert_eq!(backends(&look(&six), 80), Some([65, 66].map(|last| address(1, last).into()).into()), "proxied by netd");
     // Explicit options: prefer local tasks, client affinity, and SNAT.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.balancing = model::Balancing { affinity: true, local_first: true };
@@ -238,11 +238,15 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     assert_eq!(backends(&local, 80), Some(vec![address(1, 65).into()]));
     assert_eq!((&local.vips[0].backends, local.vips[0].affinity), (&vec![address(1, 65).into()], true));
     assert!(local.ports.iter().all(|port| port.affinity && port.snat == (port.published == 80)));
-    assert!(local.draining.contains(&address(1, 66).into()), "who was led there before goes on");
+    assert!(local.draining.contains(&address(1, 66).into()), "existing connections to the remote task continue");
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends[0].serves = false;
     }
-    assert_eq!(look(&assigned).vips[0].backends, [address(1, 66)], "another node's where there is none");
+    assert_eq!(
+        look(&assigned).vips[0].backends,
+        [address(1, 66)],
+        "falls back to a remote task if no local task serves"
+    );
     // A host-mode port is not published on nodes without a task.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends.retain(|backend| backend.node == other);
@@ -308,7 +312,11 @@ fn names_mean_what_the_asker_may_know() {
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "web-67"), found(&[address(1, 67)]));
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "tool-alias"), found(&[address(1, 70)]));
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "example.com"), Outcome::Forward);
-    assert_eq!(ask(EndpointMode::Vip, &[(2, 70)], "web"), Outcome::NxDomain, "internal, and another network's name");
+    assert_eq!(
+        ask(EndpointMode::Vip, &[(2, 70)], "web"),
+        Outcome::NxDomain,
+        "an internal network cannot resolve another network's names"
+    );
 }
 
 #[test]
@@ -339,7 +347,7 @@ fn ports_clash_unless_addresses_differ() {
     assert!(ports_clash(&on(Some("0.0.0.0"), 80), &on(Some("10.0.0.1"), 80)));
     assert!(!ports_clash(&on(Some("10.0.0.2"), 80), &on(Some("10.0.0.1"), 80)));
     assert!(!ports_clash(&on(None, 80), &on(None, 81)));
-    assert!(!ports_clash(&on(Some("0.0.0.0"), 80), &on(Some("::"), 80)), "one each");
+    assert!(!ports_clash(&on(Some("0.0.0.0"), 80), &on(Some("::"), 80)), "different address families do not conflict");
     assert!(ports_clash(&on(Some("::"), 80), &on(Some("::1"), 80)));
     assert!(ports_clash(&on(None, 80), &on(Some("::1"), 80)));
     let udp = PortSpec { protocol: Protocol::Udp, ..on(None, 80) };
@@ -390,8 +398,7 @@ fn a_network_that_overlaps_one_of_the_nodes_own_is_left_out_alone() {
         let plan = plan(&inputs);
         plan.validate().unwrap();
         assert_eq!(plan.networks.iter().map(|network| network.name.as_str()).collect::<Vec<_>>(), ["net1", "front"]);
-        let why = "network net2 cannot be on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the \
-                   node has already (network front)";
+        let why = "cannot create network net2 on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the node already uses (network front)";
         let stranded: Vec<String> = stranded(&inputs).into_values().collect();
         assert!(stranded.len() == 1 && stranded[0].starts_with(why), "{stranded:?}");
     });
@@ -409,7 +416,8 @@ fn an_address_and_a_port_that_a_container_has_keep_a_service_from_nothing_else()
         assert_eq!((plan.attachments.len(), plan.vips.len(), plan.ports.len()), (1, 0, 2));
         let (containers, words) = denied(inputs, &faults);
         assert!(containers.is_empty(), "{containers:?}");
-        let told = ["the name of service shop-web leads to its tasks", "8080/tcp on this node: container tool has it"];
+        let told =
+            ["service shop-web resolves to its task addresses", "8080/tcp on this node: container tool is using it"];
         assert!(words.len() == 2 && words.iter().zip(told).all(|(all, part)| all.contains(part)), "{words:?}");
         let found = lookup(&names(inputs), ContainerId::from_random([9; 32]), "web", Kind::A, 0);
         assert_eq!(found, Outcome::Addresses(vec![address(1, 65).into(), address(1, 66).into()]));
@@ -442,11 +450,15 @@ fn an_address_beyond_the_nodes_parts_is_claimed_in_a_cluster() {
     on.claims.push(model::AddressClaim { verdict: model::ClaimVerdict::Granted, ..own.clone() });
     let mut assigned = Assignments { networks: BTreeMap::from([(on.id, on.clone())]), ..Assignments::default() };
     let needs = |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &Served::from(&on), at.into());
-    assert!(!needs(&assigned, address(1, 9)), "no other node can come");
+    assert!(!needs(&assigned, address(1, 9)), "a standalone node needs no claims");
     assigned.data_path_port = Some(2378);
     assert_eq!([address(1, 9), address(1, 70), address(2, 9)].map(|at| needs(&assigned, at)), [true, false, false]);
     assert_eq!(claims::verdict(&assigned, &own), Some(&model::ClaimVerdict::Granted));
-    assert_eq!(claims::verdict(&assigned, &model::AddressClaim { ticket: 8, ..own }), None, "of an earlier claim");
+    assert_eq!(
+        claims::verdict(&assigned, &model::AddressClaim { ticket: 8, ..own }),
+        None,
+        "the grant was for an earlier claim"
+    );
 }
 
 #[test]
@@ -468,8 +480,8 @@ fn an_address_of_ones_choice_is_nobodys_on_another_node() {
     with(endpoint(EndpointMode::Vip, Vec::new()), active("tool", &[]), |inputs| {
         let mut on = Served::from(&inputs.assigned.networks[&NetworkId::from_random(1)]);
         let holder = |on: &Served, last| held_elsewhere(inputs.assigned, inputs.node, on, address(1, last).into());
-        assert_eq!([65, 70].map(|last| holder(&on, last)), [None, None], "this node knows its own by itself");
-        assert!(holder(&on, 66).unwrap().contains("container web-66 of another node"));
+        assert_eq!([65, 70].map(|last| holder(&on, last)), [None, None], "local containers are checked separately");
+        assert!(holder(&on, 66).unwrap().contains("container web-66 on another node"));
         on.link.link = model::Link::Bridge { name: None };
         assert_eq!(holder(&on, 66), None);
     });

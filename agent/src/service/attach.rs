@@ -50,7 +50,7 @@ pub async fn attach(
 ) -> Result<Outgoing<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(attach_input::Input::Start(start)) = first else {
-        return Err(Status::invalid_argument("the first message of an attach must be its start"));
+        return Err(Status::invalid_argument("the first attach message must be a start message"));
     };
     start.size.map(terminal_size).transpose()?;
     let id = service.resolve(&start.container)?;
@@ -194,7 +194,7 @@ impl Attachment {
             (End::Closed, settled) => match settled.await {
                 Ok(Ok(waited)) => Ok(output(Output::ExitCode(waited.exit_code))),
                 Ok(Err(error)) => Err(error.into()),
-                Err(_) => Err(Status::aborted("the connection to the container broke; attach again, or see its log")),
+                Err(_) => Err(Status::aborted("lost the connection to the container; attach again, or check its logs")),
             },
         };
         Some((sender, last))

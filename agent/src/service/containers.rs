@@ -186,7 +186,7 @@ pub async fn inspect_container(
     if request.size {
         found = usage::measure(service, found).await?;
     }
-    found.pop().ok_or_else(|| Status::internal("the container was lost while it was measured"))
+    found.pop().ok_or_else(|| Status::internal("the container disappeared while its size was being measured"))
 }
 
 /// Replaces the container IDs in `--link` targets with container names for display.

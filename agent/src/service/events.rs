@@ -73,7 +73,7 @@ async fn serve(
             Ok(_) => {}
             Err(broadcast::error::RecvError::Lagged(missed)) => {
                 let text =
-                    format!("this client reads too slowly and has missed {missed} events; ask for them with --since");
+                    format!("the client is reading too slowly and missed {missed} events; use --since to fetch them");
                 return Err(Status::data_loss(text));
             }
             Err(broadcast::error::RecvError::Closed) => return Ok(()),

@@ -29,7 +29,7 @@ pub async fn exec(
 ) -> Result<Outgoing<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(exec_input::Input::Start(start)) = first else {
-        return Err(Status::invalid_argument("the first message of an exec must be its start"));
+        return Err(Status::invalid_argument("the first exec message must be a start message"));
     };
     let id = service.resolve(&start.container)?;
     let container = service.containers().get(id)?;
@@ -66,7 +66,7 @@ async fn serve(mut session: Session, tty: bool, inputs: Streaming<wire::ExecInpu
             noted.ended(code);
             Ok(output(Output::ExitCode(code.into())))
         }
-        End::Closed => Err(Status::aborted("the container ended, and the process with it")),
+        End::Closed => Err(Status::aborted("the container stopped, which terminated the exec process")),
         End::Failed(status) => Err(status),
         End::ClientGone => {
             noted.tell("exec_detach", &[]);

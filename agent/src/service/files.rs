@@ -40,7 +40,7 @@ impl Files for NodeService {
         let task = self.containers().files(id, Reach::Seen, Task::Stat { path }).await?;
         match task.process.end().await? {
             Answer::Stat(stat) => Ok(Response::new(path_stat(name, stat))),
-            other => Err(Status::internal(format!("a look at a path was answered with {other:?}"))),
+            other => Err(Status::internal(format!("unexpected response to a stat request: {other:?}"))),
         }
     }
 
@@ -79,7 +79,9 @@ impl Files for NodeService {
         let id = self.resolve(&header.container)?;
         let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories } = header;
         if remove.iter().map(Vec::len).sum::<usize>() > REMOVE_MAX {
-            return Err(Status::invalid_argument(format!("a copy removes at most {REMOVE_MAX} bytes of paths")));
+            return Err(Status::invalid_argument(format!(
+                "the paths to remove in one copy must not exceed {REMOVE_MAX} bytes"
+            )));
         }
         let remove = remove.iter().map(|path| clean(path)).collect();
         let extract = Task::Extract { path: clean(&path), keep_owners, replace, keep_directories, remove };
@@ -95,7 +97,7 @@ impl Files for NodeService {
                     dropped_attributes: done.dropped_attributes,
                 }))
             }
-            other => Err(Status::internal(format!("a copy was answered with {other:?}"))),
+            other => Err(Status::internal(format!("unexpected response to a copy request: {other:?}"))),
         }
     }
 
@@ -172,7 +174,7 @@ impl NodeService {
         let (failed, failure) = oneshot::channel();
         let layer = Upload::of_task(task, failed);
         let images = self.containers().images().clone();
-        let made = blocking("making an image", move || Ok(images.commit(&parent, layer, options)?)).await;
+        let made = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
         // The error from reading the container's files is more informative than the resulting truncated layer.
         match (made, failure.await) {
             (Err(_), Ok(error)) => Err(error),
@@ -239,7 +241,7 @@ async fn send(process: &mut Process, stream: &mut Streaming<wire::CopyToRequest>
     let Some(mut input) = process.input() else { return Ok(()) };
     while let Some(message) = stream.message().await? {
         let Some(Part::Chunk(chunk)) = message.part else {
-            return Err(Status::invalid_argument("after the first message only chunks may come"));
+            return Err(Status::invalid_argument("every message after the first must be a chunk"));
         };
         if input.write_all(&chunk).await.is_err() {
             // The process exited early and will report its own error.

@@ -135,7 +135,8 @@ impl Networks for NodeService {
 
     async fn connect_network(&self, request: Request<wire::ConnectRequest>) -> Reply<wire::ConnectReply> {
         let wire::ConnectRequest { container, attachment } = request.into_inner();
-        let attachment = attachment.ok_or_else(|| Status::invalid_argument("the request names no network"))?;
+        let attachment =
+            attachment.ok_or_else(|| Status::invalid_argument("the request does not specify a network"))?;
         let id = self.resolve(&container)?;
         self.containers().connect_network(id, attachment.try_into()?).await?;
         Ok(Response::new(wire::ConnectReply {}))

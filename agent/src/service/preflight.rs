@@ -32,14 +32,14 @@ pub async fn preflight(service: &NodeService, request: wire::PreflightRequest) -
     let elsewhere = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
         let network = service.parts.networks.all_elsewhere(&spec.network)?;
         Some(format!(
-            "service {}: its ports cannot be published: on network {network} its containers are reached at their own addresses",
+            "service {}: its ports cannot be published: on network {network}, containers are reached directly at their own addresses",
             spec.key()
         ))
     });
     let elsewhere: Vec<String> = elsewhere.collect();
     let store = service.containers().images().clone();
     let look = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
-    let (mut problems, missing_files) = blocking("the preflight", look).await?;
+    let (mut problems, missing_files) = blocking("running preflight checks", look).await?;
     problems.extend(elsewhere);
     warnings.extend(missing_files);
     Ok(wire::PreflightReply { problems, warnings })
@@ -123,8 +123,7 @@ fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
     let missing = files.filter(|(_, path, _)| Path::new(path).try_exists().is_ok_and(|is_there| !is_there));
     let told = missing.map(|(service, path, _)| {
         format!(
-            "service {service}: {path} does not exist, and becomes a directory; if it is to be a file, remove that \
-             directory, put the file there, and bring the service up again"
+            "service {service}: {path} does not exist and will be created as a directory; if it should be a file, remove that directory, create the file, and bring the service up again"
         )
     });
     told.collect()
@@ -138,7 +137,7 @@ fn path_problem(what: &str, path: &str) -> Option<String> {
     match Path::new(path).try_exists() {
         Ok(true) => None,
         Ok(false) => Some(format!("{what} path does not exist: {path}")),
-        Err(error) => Some(format!("{what} path {path} cannot be looked at: {error}")),
+        Err(error) => Some(format!("cannot access {what} path {path}: {error}")),
     }
 }
 

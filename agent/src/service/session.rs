@@ -56,13 +56,14 @@ pub async fn pump_output(session: &mut SessionOutput, sender: &Sender) -> End {
             Ok(Some(Event::Stderr(bytes))) => output(Output::Stderr(bytes)),
             Ok(Some(Event::Exit { code, .. })) => return End::Exited(code),
             Ok(Some(Event::Dropped { reason })) => {
-                let message =
-                    format!("the client read too slowly and was cut off: {reason}; `orca logs` has all of it");
+                let message = format!(
+                    "the client read too slowly and was disconnected: {reason}; use `orca logs` to see the full output"
+                );
                 return End::Failed(Status::data_loss(message));
             }
             // A resize or signal arrived too late, or there is no terminal. As in Docker, this does not end the stream.
             Ok(Some(Event::Refused(failure))) => {
-                tracing::debug!(reason = failure.message, "the shim refused an input of a stream");
+                tracing::debug!(reason = failure.message, "the shim rejected a stream input");
                 continue;
             }
             Ok(None) => return End::Closed,
@@ -84,8 +85,8 @@ pub async fn pump_input<T>(
     read: impl Fn(T) -> Option<Input>,
 ) -> Result<(), Status> {
     while let Some(message) = client.message().await? {
-        let input =
-            read(message).ok_or_else(|| Status::invalid_argument("only the first message of a stream is a start"))?;
+        let input = read(message)
+            .ok_or_else(|| Status::invalid_argument("only the first message of a stream may be a start message"))?;
         let sent = match input {
             Input::Stdin(bytes) => session.stdin(&bytes).await,
             Input::CloseStdin => session.close_stdin().await,
@@ -197,7 +198,7 @@ mod tests {
         })
         .await;
         let (sender, _receiver) = mpsc::channel(1);
-        let End::Failed(status) = pump_output(&mut session.output, &sender).await else { panic!("not told") };
+        let End::Failed(status) = pump_output(&mut session.output, &sender).await else { panic!("expected a failure") };
         assert_eq!(status.code(), tonic::Code::DataLoss);
         assert!(status.message().contains("too far behind"));
     }

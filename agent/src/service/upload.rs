@@ -70,11 +70,11 @@ impl Upload {
 }
 
 fn misplaced() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "after the first message only chunks may come")
+    io::Error::new(io::ErrorKind::InvalidInput, "every message after the first must be a chunk")
 }
 
 fn broken(status: &Status) -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, format!("the client broke off: {}", status.message()))
+    io::Error::new(io::ErrorKind::UnexpectedEof, format!("the client's upload was interrupted: {}", status.message()))
 }
 
 impl Read for Upload {

@@ -100,7 +100,7 @@ pub async fn prune_volumes(
             continue;
         }
         let (counted, name) = (containers.clone(), record.name.clone());
-        let size = blocking("counting a volume's size", move || Ok(size(&counted, &name))).await?;
+        let size = blocking("measuring a volume", move || Ok(size(&counted, &name))).await?;
         match containers.remove_volume(&record.name, false).await {
             Ok(()) => {
                 reply.reclaimed += size.unwrap_or(0);
@@ -110,7 +110,7 @@ pub async fn prune_volumes(
             Err(Error::VolumeInUse { .. } | Error::NoSuchVolume(_)) => {}
             Err(error) if reply.removed.is_empty() => return Err(error.into()),
             // Still report the volumes already removed. The next prune returns the error for this one.
-            Err(error) => tracing::warn!(volume = record.name, %error, "a volume could not be removed"),
+            Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),
         }
     }
     containers.events().record(Kind::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);

@@ -152,7 +152,7 @@ impl Reader {
             Kind::Stdout => Incoming::Stdout(payload.freeze()),
             Kind::Stderr => Incoming::Stderr(payload.freeze()),
             Kind::Stdin => {
-                let (bundle, reply) = (self.bundle.clone(), "a frame of input".to_owned());
+                let (bundle, reply) = (self.bundle.clone(), "a stdin frame".to_owned());
                 return Err(ShimClientError::Unexpected { bundle, request: "read", reply });
             }
         };

@@ -11,7 +11,7 @@ use model::shim::frame::FrameError;
 #[derive(Debug, thiserror::Error)]
 pub enum ShimClientError {
     /// No shim is listening. The container has exited (see its exit record) or was never created.
-    #[error("the container does not run: no shim answers in {}", bundle.display())]
+    #[error("the container is not running: no shim is listening in {}", bundle.display())]
     NotRunning {
         /// The container's bundle directory.
         bundle: PathBuf,
@@ -20,7 +20,7 @@ pub enum ShimClientError {
     #[error("{}", .0.message)]
     Refused(Failure),
     /// The shim did not respond in time.
-    #[error("the shim in {} did not answer `{request}` within {} s; `shim.log` beside it may say why", bundle.display(), after.as_secs())]
+    #[error("the shim in {} did not respond to `{request}` within {} s; check `shim.log` in that directory", bundle.display(), after.as_secs())]
     Timeout {
         /// The container's bundle directory.
         bundle: PathBuf,
@@ -30,7 +30,7 @@ pub enum ShimClientError {
         after: Duration,
     },
     /// The shim closed the connection before responding.
-    #[error("the shim in {} closed the connection before it answered `{request}`", bundle.display())]
+    #[error("the shim in {} closed the connection before responding to `{request}`", bundle.display())]
     Lost {
         /// The container's bundle directory.
         bundle: PathBuf,
@@ -38,7 +38,7 @@ pub enum ShimClientError {
         request: &'static str,
     },
     /// The shim's reply does not match the request.
-    #[error("the shim in {} answered `{request}` with {reply}", bundle.display())]
+    #[error("the shim in {} sent an unexpected reply to `{request}`: {reply}", bundle.display())]
     Unexpected {
         /// The container's bundle directory.
         bundle: PathBuf,
@@ -57,14 +57,14 @@ pub enum ShimClientError {
         source: io::Error,
     },
     /// A received frame is malformed, or an outgoing payload is too large for a frame.
-    #[error("the shim in {} sent or was to be sent a bad frame: {source}", bundle.display())]
+    #[error("invalid frame on the connection to the shim in {}: {source}", bundle.display())]
     Frame {
         /// The container's bundle directory.
         bundle: PathBuf,
         source: FrameError,
     },
     /// A received control frame is not a valid protocol message.
-    #[error("the shim in {} sent a message that this version does not know: {source}", bundle.display())]
+    #[error("the shim in {} sent a message that this version does not support: {source}", bundle.display())]
     Message {
         /// The container's bundle directory.
         bundle: PathBuf,

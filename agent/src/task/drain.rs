@@ -64,13 +64,17 @@ mod tests {
     #[test]
     fn only_answers_that_are_owed_are_waited_for() {
         for (what, connection, waits) in [
-            ("a client that has just come", connection(1, 0, 10, 10), true),
-            ("one that never asks", connection(1, 0, 2_000, 2_000), false),
-            ("a question without an answer", connection(1, 9, 3_000, 4_000), true),
-            ("an answer on its way", connection(1, 9, 3_000, 20), true),
+            ("a client that has just connected", connection(1, 0, 10, 10), true),
+            ("a client that never sends a request", connection(1, 0, 2_000, 2_000), false),
+            ("a request without a response", connection(1, 9, 3_000, 4_000), true),
+            ("a response in progress", connection(1, 9, 3_000, 20), true),
             ("an idle connection", connection(1, 9, 3_000, 2_900), false),
-            ("what the client has not got yet", Connection { pending: true, ..connection(1, 9, 3_000, 2_900) }, true),
-            ("one that was closed here", Connection { open: false, ..connection(1, 9, 3_000, 20) }, false),
+            (
+                "data that the client has not yet received",
+                Connection { pending: true, ..connection(1, 9, 3_000, 2_900) },
+                true,
+            ),
+            ("a connection that was closed locally", Connection { open: false, ..connection(1, 9, 3_000, 20) }, false),
         ] {
             assert_eq!(Drain::new(&[connection]).waits.len() == 1, waits, "{what}");
         }

@@ -409,9 +409,11 @@ impl Machine {
         } else {
             let code = exit.code;
             self.error = self.error.take().or_else(|| match (self.ailed, begun) {
-                (true, _) => Some("its health check had failed".into()),
+                (true, _) => Some("the container failed its health check".into()),
                 (false, true) => None,
-                (false, false) => Some(format!("it ended with code {code} before its post_start hooks had passed")),
+                (false, false) => {
+                    Some(format!("the container exited with code {code} before its post_start hooks had passed"))
+                }
             });
             self.advance(if !failed && begun { TaskState::Complete } else { TaskState::Failed });
         }

@@ -245,7 +245,11 @@ fn a_standalone_container_is_removed_when_it_rests_if_it_asked_for_that() {
     let mut life = Life::new(standalone, Goal::Exist);
     life.step(Event::Run);
     assert_eq!(life.step(Event::Stop(StopOptions::default())), []);
-    assert_eq!(life.step(Event::Prepared), [Action::Remove { volumes: true }], "it will not run any more");
+    assert_eq!(
+        life.step(Event::Prepared),
+        [Action::Remove { volumes: true }],
+        "a container stopped before it ran is removed too"
+    );
 
     let mut life = Life::running(Policy { standalone: true, ..policy(RestartCondition::No) });
     life.exited(3);
@@ -388,13 +392,13 @@ fn what_is_paused_is_not_probed_and_thaws_to_end() {
     life.step(Event::Paused(true));
     assert_eq!(life.machine.phase(), ContainerPhase::Paused);
     assert!(life.machine.deadline().is_none());
-    assert!(life.after(1000 * SECOND).is_empty(), "a frozen process can't answer");
+    assert!(life.after(1000 * SECOND).is_empty(), "a paused container is not probed");
     assert_eq!(life.step(Event::Stop(StopOptions::default())), [Action::Signal(15), Action::Resume]);
     assert_eq!(life.machine.phase(), ContainerPhase::Running);
-    assert_eq!(life.after(10 * SECOND), [Action::Kill], "once thawed it has the usual time");
+    assert_eq!(life.after(10 * SECOND), [Action::Kill], "the usual grace period applies after unpausing");
     life.exited(137);
     life.step(Event::Paused(true));
-    assert_eq!(life.machine.phase(), ContainerPhase::Exited, "what has ended can't be paused");
+    assert_eq!(life.machine.phase(), ContainerPhase::Exited, "an exited container cannot be paused");
 }
 
 fn with_hooks(post_start: u32, pre_stop: u32) -> Policy {
@@ -447,8 +451,12 @@ fn a_hook_that_fails_after_the_start_fails_the_container_for_good() {
     });
     life.started();
     let end = HookEnd::Failed("exited with status 3".into());
-    assert_eq!(life.hooked(Turn::PostStart, 0, end), [Action::Signal(15)], "no hook before the signal");
-    assert_eq!(life.machine.task_state(), TaskState::Starting, "another one could run beside it");
+    assert_eq!(life.hooked(Turn::PostStart, 0, end), [Action::Signal(15)], "pre_stop hooks are skipped");
+    assert_eq!(
+        life.machine.task_state(),
+        TaskState::Starting,
+        "failing the task now would let a replacement run concurrently"
+    );
     let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(life.at)), [Action::Signal(15)]);
@@ -492,7 +500,11 @@ fn hooks_come_before_the_stop_signal_and_the_grace_period_after_them() {
     assert_eq!(life.step(Event::Stop(StopOptions::default())), [hook(Turn::PreStop, 0)]);
     assert_eq!(life.after(60 * SECOND), []);
     let failed = HookEnd::Failed("no".into());
-    assert_eq!(life.hooked(Turn::PreStop, 0, failed), [hook(Turn::PreStop, 1)], "it keeps nothing from ending");
+    assert_eq!(
+        life.hooked(Turn::PreStop, 0, failed),
+        [hook(Turn::PreStop, 1)],
+        "a failed hook does not prevent the stop"
+    );
     let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(life.at)), [hook(Turn::PreStop, 1)]);
@@ -507,7 +519,7 @@ fn another_grace_period_counts_after_the_hooks() {
     // `stop -t 1` sends the custom grace period second, and `restart -t 1` sends it first.
     let mut life = Life::running(with_hooks(0, 1));
     life.step(Event::Stop(StopOptions::default()));
-    assert_eq!(life.step(Event::Stop(brief)), [], "the hook goes on");
+    assert_eq!(life.step(Event::Stop(brief)), [], "the hook keeps running");
     life.hooked(Turn::PreStop, 0, HookEnd::Passed);
     assert_eq!(life.after(SECOND), [Action::Kill]);
     let mut life = Life::running(with_hooks(0, 1));
@@ -521,7 +533,7 @@ fn another_grace_period_counts_after_the_hooks() {
 fn a_hook_that_hangs_holds_up_no_rollout() {
     let mut life = Life::running(with_hooks(0, 1));
     for turn in [Turn::PostStart, Turn::PreStop] {
-        assert_eq!(life.machine.hook_limit(turn), Duration::MAX, "as Docker Compose's");
+        assert_eq!(life.machine.hook_limit(turn), Duration::MAX, "no timeout, as in Docker Compose");
     }
     let restart = RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() };
     life.machine.set_policy(Policy { restart: restart.clone(), ..with_hooks(0, 1) });
@@ -532,7 +544,11 @@ fn a_hook_that_hangs_holds_up_no_rollout() {
     }
     let mut life = Life::running(Policy { restart, grace: Duration::ZERO, ..with_hooks(0, 1) });
     life.step(Event::Goal(Goal::End));
-    assert_eq!(life.machine.hook_limit(Turn::PreStop), 10 * SECOND, "none is after the signal");
+    assert_eq!(
+        life.machine.hook_limit(Turn::PreStop),
+        10 * SECOND,
+        "the default timeout applies if the grace period is zero"
+    );
 }
 
 #[test]
@@ -555,5 +571,9 @@ fn what_is_killed_waits_for_no_hooks() {
     life.step(Event::Stop(StopOptions::default()));
     life.step(Event::Run);
     assert_eq!(life.hooked(Turn::PreStop, 0, HookEnd::Passed), [Action::Signal(15)]);
-    assert_eq!(life.exited(0), [Action::Start { generation: 2 }], "what its hooks have ended begins anew");
+    assert_eq!(
+        life.exited(0),
+        [Action::Start { generation: 2 }],
+        "a start during pre_stop hooks restarts the container after it exits"
+    );
 }

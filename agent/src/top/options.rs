@@ -127,7 +127,7 @@ fn list_of(list: &str, columns: &mut Columns) -> Result<()> {
     while !rest.is_empty() {
         let end = rest.find([',', '=']).unwrap_or(rest.len());
         let (name, after) = rest.split_at(end);
-        let column = Column::named(name).ok_or_else(|| refuse(format!("-o {name}"), "this column is not known"))?;
+        let column = Column::named(name).ok_or_else(|| refuse(format!("-o {name}"), "unknown column"))?;
         // A header extends to the end of the argument, including any commas.
         let title = after.strip_prefix('=');
         columns.push((column, title.unwrap_or(column.title()).to_owned()));

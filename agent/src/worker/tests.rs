@@ -85,12 +85,12 @@ fn volumes_that_are_handed_on_stay() {
     assert_eq!(
         reconcile(&Assignments::default(), &observed([(id(1), holder())])),
         goes,
-        "its manager has forgotten it"
+        "the task is no longer assigned"
     );
     let next = desired([task(2, "web-1", TaskState::Running)]);
     let rest =
         Observed { reports: [(TaskId::from_random(1), TaskState::Shutdown)].into(), ..observed([(id(1), holder())]) };
-    assert!(reconcile(&next, &rest).contains(&goes[0]), "remains of an earlier task make room");
+    assert!(reconcile(&next, &rest).contains(&goes[0]), "the earlier task's container is removed to free the name");
 }
 
 #[test]
@@ -246,11 +246,11 @@ proptest! {
             }
             carry_out(&mut now, &desired, &actions);
             rounds += 1;
-            prop_assert!(rounds < 40, "does not come to rest: {:?}", actions);
+            prop_assert!(rounds < 40, "did not converge: {:?}", actions);
         }
         for (id, container) in &now.containers {
             if let Some(task) = container.task {
-                prop_assert!(desired.tasks.contains_key(&task), "{id} belongs to nobody");
+                prop_assert!(desired.tasks.contains_key(&task), "{id} belongs to an unassigned task");
             }
         }
     }

@@ -120,7 +120,7 @@ impl Dispatcher for Slow {
     }
 
     async fn carry(&self, _: Request<Streaming<Piece>>) -> Result<Response<Self::CarryStream>, Status> {
-        Err(Status::unimplemented("it calls nobody"))
+        Err(Status::unimplemented("the fake manager does not use tunnels"))
     }
 }
 
@@ -137,11 +137,11 @@ pub async fn holds_nobody_up(agent: &Agent, socket: &Path) {
         let list = agent.containers().list();
         list.iter().filter(|container| container.status.phase == model::ContainerPhase::Created).count() as u128
     };
-    until("all tasks are there", || refused() == TASKS).await;
+    until("all tasks have containers", || refused() == TASKS).await;
     manager.reads.notify_one();
-    until("all are gone", || agent.containers().list().is_empty()).await;
+    until("all containers are removed", || agent.containers().list().is_empty()).await;
     let seen = manager.seen.lock().unwrap();
-    assert!(!seen.went_back, "a task's report came behind a newer one");
+    assert!(!seen.went_back, "a task's report arrived after a newer one");
     assert!((seen.messages as u128) < TASKS / 2, "{} messages for {TASKS} tasks", seen.messages);
     server.abort();
 }

@@ -276,7 +276,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: None,
             firewall: model::Firewall::default(),
             neighbours: keyed(
-                "assignments.neighbours",
+                "assignments.peer_endpoints",
                 neighbours.into_iter().map(neighbour).collect::<Result<_, _>>()?,
                 |neighbour| neighbour.0,
             )?
@@ -292,7 +292,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_secrets: texts("assignments.removed_secrets", removed_secrets)?,
             removed_configs: texts("assignments.removed_configs", removed_configs)?,
             removed_peers: texts("assignments.removed_peers", removed_peers)?,
-            removed_neighbours: texts("assignments.removed_neighbours", removed_neighbours)?,
+            removed_neighbours: texts("assignments.removed_peer_endpoints", removed_neighbours)?,
             data_path_port: data_path_port.map(port).transpose()?,
             firewall: firewall.map(rules).transpose()?,
         })
@@ -305,7 +305,7 @@ fn peer(types::Peer { node, mesh }: types::Peer) -> Result<(model::NodeId, model
 
 fn neighbour(wire: types::Neighbour) -> Result<(model::NodeId, Vec<model::Attached>), Error> {
     let types::Neighbour { node, attached } = wire;
-    Ok((text("neighbour.node", node)?, all(attached)?))
+    Ok((text("peer_endpoints.node", node)?, all(attached)?))
 }
 
 /// Indexes `values` by id. A duplicate id is an error, because one of the values would be lost.

@@ -301,7 +301,7 @@ impl TryFrom<types::ClusterIdentity> for model::ClusterIdentity {
 impl fmt::Debug for types::ClusterIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = self;
-        f.debug_struct("ClusterIdentity")
+        f.debug_struct("RootCa")
             .field("ca", ca)
             .field("ca_key", &Hidden(ca_key))
             .field("worker_secret", &Hidden(worker_secret))
@@ -328,7 +328,7 @@ impl From<types::NextAuthority> for model::NextAuthority {
 impl fmt::Debug for types::NextAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, ca_key, cross, signer } = self;
-        let mut shown = f.debug_struct("NextAuthority");
+        let mut shown = f.debug_struct("RootRotation");
         shown.field("ca", ca).field("ca_key", &Hidden(ca_key)).field("cross", cross).field("signer", signer).finish()
     }
 }

@@ -109,8 +109,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("removed_peers", removed_peers)
             .field("data_path_port", data_path_port)
             .field("firewall", firewall)
-            .field("neighbours", neighbours)
-            .field("removed_neighbours", removed_neighbours)
+            .field("peer_endpoints", neighbours)
+            .field("removed_peer_endpoints", removed_neighbours)
             .finish()
     }
 }

@@ -86,10 +86,10 @@ impl TryFrom<types::Task> for model::Task {
             node: optional_text("task.node", node)?,
             desired: state("task.desired", desired)?,
             intent: or_default(intent)?,
-            continues: optional_text("task.continues", continues)?,
+            continues: optional_text("task.predecessor", continues)?,
             volumes_since,
             tries,
-            bound: optional_text("task.bound", bound)?,
+            bound: optional_text("task.pinned_node", bound)?,
             fence,
             status: or_default(status)?,
         })

@@ -25,24 +25,23 @@ where
         let golden = from_hex(hex);
         let now = W::from(sample.clone()).encode_to_vec();
         let advice = format!(
-            "Is this a change of the protocol? {file} must stay as it is, for released versions write such bytes: \
-             keep field numbers and types, and add a version as tests/wire/golden.rs says. The sample is now\n{}",
+            "Did the protocol change? {file} must not change, because released versions write these bytes. Keep field numbers and types, and add a version as described in tests/wire/golden.rs. The sample now encodes as\n{}",
             to_hex(&now)
         );
         let value = W::decode(golden.as_slice()).map_err(|error| error.to_string());
         let value = value.and_then(|wire| M::try_from(wire).map_err(|error| error.to_string()));
         match value {
-            Ok(value) => assert!(value == sample, "{file} is read as another value: {value:#?}\n{advice}"),
+            Ok(value) => assert!(value == sample, "{file} decodes to a different value: {value:#?}\n{advice}"),
             Err(error) => panic!("{file} cannot be read: {error}\n{advice}"),
         }
         // Older samples may encode differently today, but the newest must match its file exactly.
-        assert!(version != last || now == golden, "{name} is written in other bytes than {file} has.\n{advice}");
+        assert!(version != last || now == golden, "the encoding of {name} differs from {file}.\n{advice}");
     }
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    assert!(digits.len().is_multiple_of(2), "a golden file has half a byte");
+    assert!(digits.len().is_multiple_of(2), "a golden file has an odd number of hex digits");
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(byte).collect()
 }

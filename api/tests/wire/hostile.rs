@@ -19,7 +19,7 @@ where
     let Ok(wire) = W::decode(bytes) else { return };
     match M::try_from(wire) {
         Ok(value) => assert_eq!(M::try_from(W::from(value.clone())).unwrap(), value),
-        Err(error) => assert!(error.to_string().len() < 1000, "an error quotes without bound"),
+        Err(error) => assert!(error.to_string().len() < 1000, "the error message quotes unbounded input"),
     }
 }
 

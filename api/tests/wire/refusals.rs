@@ -56,7 +56,7 @@ fn errors_name_the_field_and_the_value() {
         ),
     ];
     for (error, words) in cases {
-        assert!(error.contains(words), "{error:?} does not say {words:?}");
+        assert!(error.contains(words), "{error:?} does not contain {words:?}");
     }
 }
 

@@ -7,7 +7,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::expect_used,
-    reason = "made for tests, which end with what went wrong"
+    reason = "test harness code, which reports failures by panicking"
 )]
 mod cluster;
 
@@ -17,22 +17,9 @@ use std::process::{Command, ExitCode, Stdio};
 
 use cluster::Cluster;
 
-const USAGE: &str = "\
-usage: cluster up HOSTS [--managers N] [--disk SIZE] [--orca PROGRAM]
+const USAGE: &str = "usage: cluster up HOSTS [--managers N] [--disk SIZE] [--orca PROGRAM]\n\nStarts HOSTS daemons, each in separate namespaces, and joins them into one cluster.\n  --managers N    number of managers (default: 3, or 1 with fewer than 3 hosts)\n  --disk SIZE     give each host a data disk of this size, such as 256m, for use with fill\n  --orca PROGRAM  the orca binary (default: the one next to this program, which `cargo run` builds first)";
 
-Starts HOSTS daemons, each with a network, mounts, processes and a name of its own, and makes them one cluster.
-  --managers N    how many of them are managers (default: 3, or 1 of fewer than 3 hosts)
-  --disk SIZE     give each a disk of this size, such as 256m, that can be filled
-  --orca PROGRAM  the binary (default: orca beside this program, which `cargo run` builds first)";
-
-const HELP: &str = "\
-orca N ARGUMENTS...    run orca on host N                    run N PROGRAM ARGUMENTS...  run a program there
-kill N | term N        end its daemon as a crash, in order   start N                     start it again
-stop N | cont N        have it stand still, and go on        cut N | boot N              cut its power, and boot it
-unplug N | plug N      its cable                             slow N KBIT | slow N off    its cable's speed
-mute A B               lose what A sends to B                part A,B C,D                let nothing pass between two groups
-heal                   end all of mute and part              fill N | free N             its disk (with --disk)
-hosts                  addresses and sockets                 quit                        remove everything";
+const HELP: &str = "orca N ARGUMENTS...          run orca against host N\nrun N PROGRAM ARGUMENTS...   run a program on host N\nkill N | term N | start N    kill, gracefully stop or start the daemon\nstop N | cont N              suspend or resume the daemon\ncut N | boot N               power the host off or on\nunplug N | plug N            take the network link down or up\nslow N KBIT | slow N off     set or remove an inbound bandwidth limit\nmute A B                     drop packets from A to B\npart A,B C,D                 partition two groups of hosts\nheal                         undo mute and part\nfill N | free N              fill or free the data disk (needs --disk)\nhosts                        list addresses and sockets\nquit                         remove everything and exit";
 
 struct Options {
     hosts: usize,
@@ -55,13 +42,13 @@ fn main() -> ExitCode {
     // SAFETY: the handler does nothing.
     let caught = unsafe { libc::signal(libc::SIGINT, nothing as extern "C" fn(libc::c_int) as libc::sighandler_t) };
     if caught == libc::SIG_ERR {
-        eprintln!("SIGINT cannot be caught: {}", std::io::Error::last_os_error());
+        eprintln!("cannot install the SIGINT handler: {}", std::io::Error::last_os_error());
         return ExitCode::FAILURE;
     }
     let mut cluster = Cluster::with_disks(&options.orca, options.hosts, options.disk.as_deref());
     cluster.form(options.managers, options.hosts - options.managers);
     hosts(&cluster);
-    println!("help lists what can be done; quit removes everything");
+    println!("type help to list the commands, or quit to remove everything");
     for line in prompted() {
         let words: Vec<&str> = line.split_whitespace().collect();
         if words == ["quit"] {
@@ -77,9 +64,9 @@ fn main() -> ExitCode {
 extern "C" fn nothing(_: libc::c_int) {}
 
 fn parse(arguments: &[String]) -> Result<Options, String> {
-    let [verb, hosts, options @ ..] = arguments else { return Err("a number of hosts is needed".into()) };
+    let [verb, hosts, options @ ..] = arguments else { return Err("missing number of hosts".into()) };
     if verb != "up" {
-        return Err(format!("{verb} is nothing that this program does"));
+        return Err(format!("unknown command {verb}"));
     }
     let count = |text: &String| match text.parse() {
         Ok(number @ 1..=200) => Ok(number),
@@ -94,11 +81,11 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--managers" => parsed.managers = count(value)?,
             "--disk" => parsed.disk = Some(value.clone()),
             "--orca" => parsed.orca = value.into(),
-            other => return Err(format!("{other} is not an option")),
+            other => return Err(format!("unknown option {other}")),
         }
     }
     if parsed.managers > hosts {
-        return Err(format!("{} managers need as many hosts", parsed.managers));
+        return Err(format!("cannot have {} managers: there are not enough hosts", parsed.managers));
     }
     if parsed.orca.as_os_str().is_empty() {
         parsed.orca = beside()?;
@@ -112,12 +99,12 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
 /// Returns the path of the `orca` binary next to this executable. Under Cargo, builds it first, so that it comes from
 /// the same source tree.
 fn beside() -> Result<PathBuf, String> {
-    let own = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
+    let own = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
     if let Some(tree) = std::env::var_os("CARGO_MANIFEST_DIR") {
         let is_release = own.parent().is_some_and(|dir| dir.ends_with("release"));
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         build.current_dir(tree).args(["build", "--locked", "-p", "orca"]).args(is_release.then_some("--release"));
-        shown(&mut build).map_err(|why| format!("`cargo build -p orca`: {why}; name a binary with --orca"))?;
+        shown(&mut build).map_err(|why| format!("`cargo build -p orca`: {why}; specify a binary with --orca"))?;
     }
     Ok(own.with_file_name("orca"))
 }
@@ -134,7 +121,7 @@ fn prompted() -> impl Iterator<Item = String> {
 
 fn hosts(cluster: &Cluster) {
     for host in &cluster.hosts {
-        let power = if host.has_power() { "" } else { "  without power" };
+        let power = if host.has_power() { "" } else { "  powered off" };
         println!("{}  {}  export ORCA_HOST={}{power}", host.name(), host.address(), host.socket());
     }
 }
@@ -142,7 +129,7 @@ fn hosts(cluster: &Cluster) {
 fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
     let number = |text: &str| match text.parse() {
         Ok(number) if (1..=cluster.hosts.len()).contains(&number) => Ok(number),
-        _ => Err(format!("{text} is not the number of a host")),
+        _ => Err(format!("invalid host number {text}")),
     };
     let numbers = |text: &str| text.split(',').map(number).collect::<Result<Vec<usize>, String>>();
     match words {
@@ -154,7 +141,7 @@ fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
         ["part", one, other] => cluster.partition(&numbers(one)?, &numbers(other)?),
         ["slow", n, "off"] => cluster.slow(number(n)?, None),
         ["slow", n, rate] => {
-            let rate = rate.parse().map_err(|_| format!("{rate} is not a number of kilobits a second"))?;
+            let rate = rate.parse().map_err(|_| format!("invalid rate {rate}: expected kilobits per second"))?;
             cluster.slow(number(n)?, Some(rate));
         }
         ["orca", n, arguments @ ..] => {
@@ -167,7 +154,7 @@ fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
         }
         [verb, n] => one(cluster, verb, number(n)?)?,
         [verb, ..] => {
-            return Err(format!("{verb} with {} words is nothing that can be done: see help", words.len() - 1));
+            return Err(format!("unknown command {verb} with {} arguments; see help", words.len() - 1));
         }
     }
     Ok(())
@@ -178,19 +165,21 @@ fn one(cluster: &mut Cluster, verb: &str, number: usize) -> Result<(), String> {
     let (power, daemon) = (cluster.host(number).has_power(), cluster.host(number).has_daemon());
     let needs = |is_so: bool, what: &str| if is_so { Ok(()) } else { Err(format!("host {number} has {what}")) };
     match verb {
-        "boot" => needs(!power, "power already").map(|()| cluster.boot(number)),
+        "boot" => needs(!power, "already been powered on").map(|()| cluster.boot(number)),
         "cut" => needs(power, "no power").map(|()| cluster.cut_power(number)),
-        "start" => needs(power && !daemon, "no power, or a daemon already").map(|()| cluster.start_daemon(number)),
+        "start" => {
+            needs(power && !daemon, "no power, or its daemon is already running").map(|()| cluster.start_daemon(number))
+        }
         "kill" => needs(daemon, "no daemon").map(|()| cluster.kill_daemon(number)),
         "term" => needs(daemon, "no daemon").map(|()| cluster.stop_daemon(number)),
         "stop" => needs(daemon, "no daemon").map(|()| cluster.suspend_daemon(number)),
         "cont" => needs(daemon, "no daemon").map(|()| cluster.resume_daemon(number)),
         "unplug" => needs(power, "no power").map(|()| cluster.unplug(number)),
         "plug" => needs(power, "no power").map(|()| cluster.plug(number)),
-        "fill" | "free" if !cluster.has_disks() => Err("hosts have no disks of their own: start with --disk".into()),
+        "fill" | "free" if !cluster.has_disks() => Err("the hosts have no data disks; restart with --disk".into()),
         "fill" => needs(power, "no power").map(|()| cluster.host(number).fill_disk()),
         "free" => needs(power, "no power").map(|()| cluster.host(number).free_disk()),
-        other => Err(format!("{other} is nothing that can be done to a host: see help")),
+        other => Err(format!("unknown host command {other}; see help")),
     }
 }
 
@@ -201,6 +190,6 @@ fn powered(cluster: &Cluster, number: usize) -> Result<&cluster::Host, String> {
 
 /// Runs `command` with its output on this program's terminal.
 fn shown(command: &mut Command) -> Result<(), String> {
-    let status = command.stdin(Stdio::null()).status().map_err(|error| format!("it cannot be started: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("it ended with {status}")) }
+    let status = command.stdin(Stdio::null()).status().map_err(|error| format!("cannot start the command: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("the command failed with {status}")) }
 }

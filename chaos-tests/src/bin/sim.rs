@@ -47,7 +47,7 @@ fn search(seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, Str
         let summary = simulate(Run { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
         (events, count) = (events + summary.events, count + 1);
     }
-    Ok(format!("{count} runs, {events} events: all came to rest"))
+    Ok(format!("{count} runs, {events} events: all converged"))
 }
 
 fn measure(tasks: u32) -> Result<String, String> {
@@ -85,12 +85,12 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
             "--seeds" => &mut count,
             "--nodes" => &mut nodes,
             "--scale" => &mut tasks,
-            other => return Err(format!("{other} is not an option")),
+            other => return Err(format!("unknown option {other}")),
         };
         *option = Some(number);
     }
     if let Some(tasks) = tasks {
-        return u32::try_from(tasks).map(Wanted::Scale).map_err(|_| format!("{tasks} are too many tasks"));
+        return u32::try_from(tasks).map(Wanted::Scale).map_err(|_| format!("too many tasks: {tasks}"));
     }
     let begin = first.unwrap_or(0);
     let count = count.unwrap_or(if first.is_some() { 1 } else { SEEDS });

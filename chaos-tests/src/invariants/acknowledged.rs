@@ -43,7 +43,7 @@ impl Invariant for Acknowledged {
         let lost =
             |(name, specs): (&String, &Vec<ServiceSpec>)| (!declared(state, name).eq(specs)).then(|| name.clone());
         match self.0.iter().find_map(lost) {
-            Some(name) => Err(format!("stack {name} is no longer what its user was told it is")),
+            Some(name) => Err(format!("stack {name} differs from the last acknowledged change")),
             None => Ok(()),
         }
     }

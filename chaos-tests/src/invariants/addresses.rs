@@ -18,7 +18,7 @@ impl Invariant for Addresses {
         match *moment {
             // This checks all state invariants, not only those about addresses.
             Moment::Entry { .. } if world.is_looked_through() => {
-                invariants::check(world.state()).map_err(|broken| format!("an invariant is broken: {broken}"))
+                invariants::check(world.state()).map_err(|broken| format!("a state invariant is violated: {broken}"))
             }
             Moment::Begins { node, container } => self.take(world, node, container),
             Moment::Ends { node, container, .. } => {
@@ -47,7 +47,10 @@ impl Addresses {
             let other = before.filter(|other| *other != (node, container) && !is_given_up(world, *other));
             if let Some((at, other)) = other {
                 let other = other.short();
-                return Err(format!("{} of {} is that of container {other} of node {at} too", address, record.name));
+                return Err(format!(
+                    "address {} of {} is also used by container {other} on node {at}",
+                    address, record.name
+                ));
             }
         }
         Ok(())

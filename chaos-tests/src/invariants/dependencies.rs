@@ -81,7 +81,10 @@ impl Dependencies {
             };
             let history = self.0.get(&other.id).copied().unwrap_or_default();
             if other.spec.mode.slots() != Some(0) && !history.allows(dependency.condition) {
-                return Err(format!("{} may start, but {key} has never met {:?}", task.name, dependency.condition));
+                return Err(format!(
+                    "{} was allowed to start, but its dependency {key} has never met {:?}",
+                    task.name, dependency.condition
+                ));
             }
         }
         Ok(())
@@ -99,7 +102,7 @@ fn goes_last(decided_on: &State, state: &State, task: &Task) -> Result<(), Strin
         goes && depends && state.tasks_of(other.id).next().is_some()
     };
     match decided_on.services_of_stack(&member.stack).find(is_left) {
-        Some(other) => Err(format!("{} is to end before {}, which depends on it", task.name, other.spec.name)),
+        Some(other) => Err(format!("{} was stopped before {}, which depends on it", task.name, other.spec.name)),
         None => Ok(()),
     }
 }

@@ -15,7 +15,7 @@ impl Invariant for Fitness {
         let Moment::Entry { decided_on, .. } = moment else { return Ok(()) };
         for (task, node) in moment.placed(world) {
             if let Some(why) = misfit(decided_on, node, task) {
-                return Err(format!("task {} ({}) is given to a node that is {why}", short(&task.id), task.name));
+                return Err(format!("task {} ({}) was assigned to a node that is {why}", short(&task.id), task.name));
             }
         }
         Ok(())
@@ -29,13 +29,14 @@ pub fn misfit(state: &State, node: &Node, task: &Task) -> Option<String> {
     }
     let placement = &state.services.get(&task.service)?.spec.placement;
     if placement.node.is_some_and(|pinned| pinned != node.id) || task.bound.is_some_and(|bound| bound != node.id) {
-        return Some("not its own".into());
+        return Some("not the node that the task is pinned to".into());
     }
     if let Some(constraint) = placement.unmet(node) {
-        return Some(format!("not {constraint}"));
+        return Some(format!("not matched by the constraint {constraint}"));
     }
     let is_other = |other: &&Task| other.node == Some(node.id) && !other.status.state.is_terminal();
     let others = state.tasks_of(task.service).filter(is_other).count();
     let most = placement.max_replicas as usize;
-    (most > 0 && others >= most && task.bound.is_none()).then(|| format!("that of {others} others"))
+    (most > 0 && others >= most && task.bound.is_none())
+        .then(|| format!("already running {others} tasks of the service"))
 }

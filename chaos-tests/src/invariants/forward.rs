@@ -19,10 +19,10 @@ impl Invariant for Forward {
             let (then, now) = (&old.status, &task.status);
             if now.state < then.state || now.revision < then.revision && then.state > TaskState::Assigned {
                 let text = format!("{}#{} to {}#{}", then.state, then.revision, now.state, now.revision);
-                return Err(format!("the status of task {} goes back: {text}", short(id)));
+                return Err(format!("the status of task {} moved backwards: {text}", short(id)));
             }
             if task.desired < old.desired {
-                return Err(format!("the desired state of task {} goes back", short(id)));
+                return Err(format!("the desired state of task {} moved backwards", short(id)));
             }
         }
         Ok(())

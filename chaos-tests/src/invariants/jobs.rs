@@ -42,12 +42,12 @@ impl Invariant for Jobs {
                     return Ok(());
                 };
                 if self.runs.insert(container, (record.asked, false)) == Some((record.asked, true)) {
-                    return Err(format!("{} runs again, though it is done", record.name));
+                    return Err(format!("{} was run again after it had completed", record.name));
                 }
                 let task = world.state().tasks.get(&record.task).filter(|task| task.is_live());
                 let by = task.and_then(|task| self.done.get(&(task.service, task.spec_version, task.place())));
                 if by.is_some_and(|by| *by != container) {
-                    return Err(format!("{} does what another one has done", record.name));
+                    return Err(format!("{} was started in a slot that another container has completed", record.name));
                 }
             }
             _ => {}

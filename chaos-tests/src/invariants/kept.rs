@@ -26,12 +26,12 @@ impl Invariant for Kept {
             let is_given_up = old.status.state != TaskState::Orphaned
                 && now.is_some_and(|task| task.status.state == TaskState::Orphaned);
             if is_given_up && is_heard_of(world, old) {
-                return Err(format!("task {} ({}) is given up, though its node can be reached", short(id), old.name));
+                return Err(format!("task {} ({}) was orphaned although its node is reachable", short(id), old.name));
             }
             let ends = now.is_none_or(|task| !task.is_live());
             let known = decided_on.tasks.get(id).filter(|known| **known == *old);
             if ends && known.is_some_and(|task| is_as_it_should_be(decided_on, task)) {
-                return Err(format!("task {} ({}) is to end for no reason", short(id), old.name));
+                return Err(format!("task {} ({}) was stopped for no reason", short(id), old.name));
             }
         }
         Ok(())

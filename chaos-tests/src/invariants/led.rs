@@ -42,7 +42,7 @@ impl Invariant for Led {
                         || endpoint.networks.iter().any(|on| told.networks.contains_key(&on.network))
                 };
                 if told.endpoints.get(&task.service).is_some_and(leads) {
-                    return Err(format!("{} is told to end while node {index} leads to it", task.name));
+                    return Err(format!("{} was stopped while node {index} still routes to it", task.name));
                 }
             }
         }

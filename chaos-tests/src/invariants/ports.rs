@@ -15,7 +15,7 @@ impl Invariant for Ports {
         let mut held: Vec<u16> = world.scheduled(node).flat_map(|record| record.ports.clone()).collect();
         held.sort_unstable();
         match held.windows(2).find(|two| two[0] == two[1]) {
-            Some(two) => Err(format!("port {} of node {node} is that of two containers", two[0])),
+            Some(two) => Err(format!("port {} on node {node} is used by two containers", two[0])),
             None => Ok(()),
         }
     }

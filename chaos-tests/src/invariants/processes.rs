@@ -29,11 +29,14 @@ impl Invariant for Processes {
         let mut slots = BTreeMap::new();
         for (id, _) in node.shims.iter().filter(|(_, shim)| Shim::runs(shim)) {
             let Some(record) = node.containers.get(id) else {
-                return Err(format!("node {index}: a process runs without container ({})", id.short()));
+                return Err(format!("node {index}: a process is running without a container ({})", id.short()));
             };
             // A terminal task may be replaced, so its process must have exited.
             if record.status.state.is_terminal() {
-                return Err(format!("node {index}: {} is {}, and runs", record.name, record.status.state));
+                return Err(format!(
+                    "node {index}: {} is {} but its process is still running",
+                    record.name, record.status.state
+                ));
             }
             // A slot may briefly run twice during a start-first update, or if one task was orphaned.
             if self.may_be_twice(world, record) {
@@ -41,7 +44,7 @@ impl Invariant for Processes {
             }
             let other = slots.insert((record.service, record.slot), record);
             if let Some(other) = other.filter(|other| !is_move(world, other, record)) {
-                return Err(format!("node {index}: {} and {} run in one place", other.name, record.name));
+                return Err(format!("node {index}: {} and {} are running in the same slot", other.name, record.name));
             }
         }
         Ok(())

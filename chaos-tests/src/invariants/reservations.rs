@@ -16,7 +16,7 @@ impl Invariant for Reservations {
         let Moment::Begins { node, .. } = *moment else { return Ok(()) };
         let reserved = world.scheduled(node).map(|record| &record.spec.resources.reservations);
         match exceeded(&world.described(node), reserved) {
-            Some(what) => Err(format!("more {what} of node {node} is reserved than it has")),
+            Some(what) => Err(format!("node {node} has more {what} reserved than it provides")),
             None => Ok(()),
         }
     }

@@ -13,10 +13,10 @@ impl Invariant for Restarts {
         let Moment::Begins { node, container } = moment else { return Ok(()) };
         let Some(record) = world.nodes[*node].containers.get(container) else { return Ok(()) };
         if record.spec.restart.condition == RestartCondition::No && record.runs > 1 + record.asked {
-            return Err(format!("{} runs again, though nobody has asked for it", record.name));
+            return Err(format!("{} was restarted without a restart policy or a user request", record.name));
         }
         if world.state().tasks.get(&record.task).is_some_and(|task| task.desired < TaskState::Running) {
-            return Err(format!("{} starts before its task may run", record.name));
+            return Err(format!("{} was started before its task was allowed to run", record.name));
         }
         Ok(())
     }

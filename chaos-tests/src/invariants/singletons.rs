@@ -25,10 +25,10 @@ impl Invariant for Singletons {
             return Ok(());
         }
         if runs.replace((node, container)).is_some_and(|other| other != (node, container)) {
-            return Err(format!("{} runs twice, and must not", record.name));
+            return Err(format!("singleton {} is running twice", record.name));
         }
         if fence < *newest {
-            return Err(format!("{} runs by the fencing token {fence}, after {newest}", record.name));
+            return Err(format!("{} started with fencing token {fence} after token {newest} was used", record.name));
         }
         *newest = fence;
         Ok(())

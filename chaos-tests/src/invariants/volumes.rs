@@ -13,7 +13,7 @@ impl Invariant for Volumes {
     fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
         let Moment::Entry { decided_on, .. } = moment else { return Ok(()) };
         match moment.placed(world).into_iter().find(|(task, node)| is_elsewhere(decided_on, node, task)) {
-            Some((task, _)) => Err(format!("{} leaves its volume behind", task.name)),
+            Some((task, _)) => Err(format!("{} was placed on a node that does not have its volume", task.name)),
             None => Ok(()),
         }
     }

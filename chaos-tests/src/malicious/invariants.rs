@@ -45,8 +45,8 @@ fn inherits_no_labels(scenario: &Scenario) -> Result<(), String> {
 }
 
 fn gets_no_other_secrets(scenario: &Scenario) -> Result<(), String> {
-    require(scenario.assignments_of(scenario.victim).secrets.len() == 1, "the victim is not sent its secret")?;
-    require(scenario.assignments_of(scenario.attacker).secrets.is_empty(), "the attacker is sent a secret")
+    require(scenario.assignments_of(scenario.victim).secrets.len() == 1, "the victim did not receive its secret")?;
+    require(scenario.assignments_of(scenario.attacker).secrets.is_empty(), "the attacker received a secret")
 }
 
 fn joins_no_other_networks(scenario: &Scenario) -> Result<(), String> {
@@ -68,7 +68,7 @@ fn has_only_leased_addresses(scenario: &Scenario) -> Result<(), String> {
     for on in backends.filter(|backend| backend.node == scenario.attacker).flat_map(|backend| &backend.attachments) {
         let network = scenario.world.state().networks.get(&on.network);
         let is_leased = |at| network.is_some_and(|network| network.lessee_of(at) == Some(scenario.attacker));
-        require(on.addresses.iter().copied().all(is_leased), "other nodes are told a false task address")?;
+        require(on.addresses.iter().copied().all(is_leased), "other nodes received a forged task address")?;
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ fn attracts_no_exec(scenario: &Scenario) -> Result<(), String> {
 
 fn shadows_no_service_names(scenario: &Scenario) -> Result<(), String> {
     let names: Vec<String> = scenario.names_at_victim().into_iter().flat_map(|attached| attached.names).collect();
-    require(!names.iter().any(|name| name.to_lowercase().contains(DB)), "the attacker answers for a service's name")
+    require(!names.iter().any(|name| name.to_lowercase().contains(DB)), "the attacker took over a service's DNS name")
 }
 
 fn attracts_no_traffic(scenario: &Scenario) -> Result<(), String> {

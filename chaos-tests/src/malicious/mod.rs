@@ -52,7 +52,7 @@ pub struct Scenario {
 
 /// A violated invariant.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{trace}invariant {invariant:?} is broken: {what}")]
+#[error("{trace}invariant {invariant:?} is violated: {what}")]
 pub struct Breach {
     /// The invariant's name in [`INVARIANTS`], or `world` for one of the simulator's general invariants.
     pub invariant: &'static str,

@@ -56,7 +56,7 @@ impl World {
                 self.kill(node);
             }
             3 if may_lead => {
-                self.trace.note(self.queue.now(), "the leader is gone");
+                self.trace.note(self.queue.now(), "the leader is deposed");
                 self.depose();
             }
             4 => self.partition(node),
@@ -65,7 +65,7 @@ impl World {
                 self.end_session(node);
             }
             7 => {
-                self.trace.note(self.queue.now(), format!("the clock of node {node} is set"));
+                self.trace.note(self.queue.now(), format!("the clock of node {node} is stepped"));
                 self.nodes[node].clock.set(&mut self.random);
                 // The node might be the leader, so sometimes step the leader's clock too.
                 if may_lead && self.random.chance(30) {
@@ -78,7 +78,7 @@ impl World {
 
     fn partition(&mut self, node: usize) {
         let cut = !self.nodes[node].partitioned;
-        self.trace.note(self.queue.now(), format!("node {node} cut off: {cut}"));
+        self.trace.note(self.queue.now(), format!("node {node} partitioned: {cut}"));
         self.nodes[node].partitioned = cut;
         self.reach(node);
         if cut {

@@ -167,9 +167,9 @@ impl World {
                 self.changed(before);
             }
             Err(refusal) if author == Author::Leader && decided_on.version == before.version => {
-                self.violate(format!("a plan on the newest state is refused: {refusal}"));
+                self.violate(format!("a plan based on the latest state was rejected: {refusal}"));
             }
-            Err(refusal) => self.trace.note(self.queue.now(), format!("refused: {refusal}")),
+            Err(refusal) => self.trace.note(self.queue.now(), format!("rejected: {refusal}")),
         }
         if is_step && self.struck(Strike::After(self.steps)) {
             return;
@@ -243,7 +243,7 @@ impl World {
         self.manager.agenda.tell_time(now, self.queue.now());
         let outcome = self.manager.agenda.plan(&self.manager.state, now, &mut self.manager.ids);
         if let Some(refusal) = outcome.refused {
-            self.violate(format!("a core decides what the state refuses: {refusal}"));
+            self.violate(format!("the planner produced a command that the state rejects: {refusal}"));
         }
         let mut commands = outcome.plan.commands;
         if let Some(mutant) = self.mutant {

@@ -108,7 +108,7 @@ impl World {
             self.handle(event);
             node.into_iter().for_each(|node| self.judge(&Moment::Node(node)));
             if self.trace.events() > EVENTS_MAX * self.nodes.len() as u64 {
-                self.violate("things happen without end".into());
+                self.violate("too many events: the cluster is probably in a livelock".into());
             }
         }
     }

@@ -52,7 +52,7 @@ fn is_allowed(expression: &str, allowed: &[String]) -> bool {
     let words: Vec<&str> = spaced.split_whitespace().collect();
     let mut at = 0;
     let value = alternatives(&words, &mut at, allowed);
-    assert_eq!(at, words.len(), "{expression} is no SPDX expression");
+    assert_eq!(at, words.len(), "{expression} is not a valid SPDX expression");
     value
 }
 

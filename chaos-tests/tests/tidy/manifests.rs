@@ -32,7 +32,7 @@ pub fn violations() -> Vec<String> {
         let name = krate.file_name().unwrap().to_string_lossy().into_owned();
         let manifest = krate.join("Cargo.toml");
         let Some((_, allowed)) = ALLOWED.iter().find(|(room, _)| *room == name) else {
-            found.push(format!("{}: a crate that the design does not have", place(&manifest, 1)));
+            found.push(format!("{}: this crate is not listed in ALLOWED", place(&manifest, 1)));
             continue;
         };
         for (line, dependency, of_tests) in dependencies(&fs::read_to_string(&manifest).unwrap()) {

@@ -16,7 +16,7 @@ pub fn violations() -> Vec<String> {
         }
         for path in files(&krate.join("src"), ".rs").into_iter().chain(files(&krate.join("tests"), ".rs")) {
             if !reached.contains(&path) {
-                found.push(format!("{}: no `mod` leads here", place(&path, 1)));
+                found.push(format!("{}: no `mod` declaration includes this file", place(&path, 1)));
             }
         }
     }

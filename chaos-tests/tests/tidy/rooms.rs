@@ -115,7 +115,9 @@ pub fn violations() -> Vec<String> {
             for (index, line) in code.lines().enumerate() {
                 let impure = impurities(line);
                 found.extend(
-                    impure.into_iter().map(|what| format!("{}: {what} in a pure room", place(&path, index + 1))),
+                    impure
+                        .into_iter()
+                        .map(|what| format!("{}: {what} is not allowed in a pure module", place(&path, index + 1))),
                 );
             }
         }

@@ -13,7 +13,7 @@ pub fn crates() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.retain(|path| path.join("Cargo.toml").is_file());
     found.sort();
-    assert!(found.len() >= 10, "the workspace has fewer crates than its design");
+    assert!(found.len() >= 10, "expected at least 10 crates in the workspace");
     found
 }
 

@@ -10,8 +10,8 @@ const RAW: &[&str] =
 /// Paths below `cli/src` that may write directly, with a description of what they write.
 const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
-    ("verbosity.rs", "log lines with escaped fields"),
-    ("stream.rs", "a container's own output"),
+    ("logging.rs", "log lines with escaped fields"),
+    ("stdio.rs", "a container's own output"),
     ("container/logs.rs", "a container's own output"),
     ("container/output/mod.rs", "a container's own output"),
     ("compose/logs.rs", "a container's own output"),

@@ -37,12 +37,12 @@ impl Agent {
         let id = if id.is_empty() { "default" } else { id }.to_owned();
         let own = || std::env::var_os("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).map(PathBuf::from);
         let socket = if given.is_empty() { own() } else { Some(PathBuf::from(given)) };
-        let socket = socket.ok_or_else(|| invalid("no agent runs here: SSH_AUTH_SOCK is not set".into()))?;
+        let socket = socket.ok_or_else(|| invalid("no SSH agent found: SSH_AUTH_SOCK is not set".into()))?;
         if std::fs::metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
             return Ok(Agent { id, socket, _keeper: None });
         }
         if given.is_empty() {
-            return Err(invalid(format!("{} of SSH_AUTH_SOCK is no socket of an agent", socket.display())));
+            return Err(invalid(format!("SSH_AUTH_SOCK is set to {}, which is not a socket", socket.display())));
         }
         let (socket, keeper) = with_keys(given).map_err(invalid)?;
         Ok(Agent { id, socket, _keeper: Some(keeper) })
@@ -51,7 +51,7 @@ impl Agent {
     /// Sends one message to the agent and returns its response.
     pub fn ask(&self, message: &[u8]) -> Result<Vec<u8>> {
         exchange(&self.socket, message).map_err(|source| Error::File {
-            action: "ask the SSH agent at",
+            action: "query the SSH agent at",
             path: self.socket.clone(),
             source,
         })
@@ -64,7 +64,9 @@ fn with_keys(files: &str) -> Result<(PathBuf, Keeper), String> {
     for file in &files {
         std::fs::metadata(file).map_err(|error| format!("{file}: {error}"))?;
     }
-    let lacks = |program: &str, error: std::io::Error| format!("keys of files need OpenSSH's {program} here: {error}");
+    let lacks = |program: &str, error: std::io::Error| {
+        format!("cannot run OpenSSH's {program}, which is required to use key files: {error}")
+    };
     let mut agent = Command::new("ssh-agent");
     agent.args(["sh", "-c", KEEPER]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut keeper = Keeper(agent.spawn().map_err(|error| lacks("ssh-agent", error))?);
@@ -78,12 +80,12 @@ fn with_keys(files: &str) -> Result<(PathBuf, Keeper), String> {
     add.arg("-q").arg("--").args(&files).env("SSH_AUTH_SOCK", &socket);
     match add.status().map_err(|error| lacks("ssh-add", error))?.success() {
         true => Ok((socket, keeper)),
-        false => Err("ssh-add does not take it".to_owned()),
+        false => Err("ssh-add failed to load the key".to_owned()),
     }
 }
 
 fn exchange(socket: &Path, message: &[u8]) -> std::io::Result<Vec<u8>> {
-    let too_long = || std::io::Error::other("a message is too long");
+    let too_long = || std::io::Error::other("message is too long");
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let length = u32::try_from(message.len()).map_err(|_| too_long())?;

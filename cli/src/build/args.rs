@@ -54,7 +54,7 @@ pub struct BuildArgs {
     #[arg(short, long)]
     quiet: bool,
     /// Set the type of progress output: auto, plain, tty, quiet or rawjson
-    #[arg(long, default_value = "auto", value_name = "HOW", env = "BUILDKIT_PROGRESS", value_parser = Mode::parse)]
+    #[arg(long, default_value = "auto", value_name = "TYPE", env = "BUILDKIT_PROGRESS", value_parser = Mode::parse)]
     progress: Mode,
     /// Write the image ID to a file
     #[arg(long, value_name = "FILE")]
@@ -94,7 +94,7 @@ pub struct BuildArgs {
     #[arg(long, value_name = "CACHE", value_parser = CacheTo::parse)]
     cache_to: Vec<CacheTo>,
     /// Allow an extra privileged entitlement: device, network.host or security.insecure
-    #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = ["device", "network.host", "security.insecure"])]
+    #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', value_parser = ["device", "network.host", "security.insecure"])]
     allow: Vec<String>,
     /// Check the Dockerfile for problems without building
     #[arg(long)]
@@ -199,7 +199,7 @@ impl BuildArgs {
             parsed.map_err(|error| Error::Flag { flag: "--tag", value: tag.clone(), reason: error.to_string() })?;
         }
         if tags.is_empty() && output.is_pushed() {
-            return Err(Error::NotConverged("a tag is needed to push the image: --tag gives it".into()));
+            return Err(Error::NotConverged("a tag is needed to push the image: set one with --tag".into()));
         }
         let source_date_epoch = source_date_epoch(&args)?;
         Ok(BuildStart {
@@ -339,10 +339,10 @@ fn secret(text: &str) -> Result<(String, Vec<u8>)> {
             Some(("src" | "source", value)) => source = Some(value.to_owned()),
             Some(("env", value)) => variable = Some(value.to_owned()),
             Some(("type", "file" | "env")) => {}
-            _ => return Err(invalid(format!("{field:?} is none of id=, src= and env="))),
+            _ => return Err(invalid(format!("unknown field {field:?}: expected id=, src= or env="))),
         }
     }
-    let id = id.filter(|id| !id.is_empty()).ok_or_else(|| invalid("it needs an id".into()))?;
+    let id = id.filter(|id| !id.is_empty()).ok_or_else(|| invalid("id is required".into()))?;
     let from_env = |name: &str| std::env::var_os(name).map(std::os::unix::ffi::OsStringExt::into_vec);
     let data = match (source, variable) {
         (_, Some(name)) => from_env(&name).ok_or_else(|| invalid(format!("{name} is not set")))?,
@@ -356,7 +356,7 @@ fn secret(text: &str) -> Result<(String, Vec<u8>)> {
         }
     };
     if data.len() as u64 > SECRET_LIMIT {
-        return Err(invalid(format!("it has more than {SECRET_LIMIT} bytes")));
+        return Err(invalid(format!("the secret is larger than {SECRET_LIMIT} bytes")));
     }
     Ok((id, data))
 }

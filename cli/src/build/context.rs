@@ -21,7 +21,7 @@ const LINKS: usize = 8;
 /// The maximum directory depth, which is also the limit for `COPY`.
 const DEPTH: usize = 256;
 /// The name of the anonymous spool file in error messages.
-const SPOOL: &str = "a file for the build context";
+const SPOOL: &str = "the temporary file for the build context";
 
 /// The files of a build context.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub fn spool() -> Result<File> {
     let dir = std::env::temp_dir();
     let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
     let spool = rustix::fs::open(&dir, flags, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
-    Ok(File::from(spool.map_err(|error| failed("make a file in", &dir)(error.into()))?))
+    Ok(File::from(spool.map_err(|error| failed("create a temporary file in", &dir)(error.into()))?))
 }
 
 /// Reads the ignore rules. `<Dockerfile>.dockerignore` next to the Dockerfile takes precedence over the context's
@@ -90,8 +90,8 @@ impl Tree {
     pub fn archive(source: impl Read) -> Result<Tree> {
         let spool = spool()?;
         let mut writer = BufWriter::new(Spool::new(&spool));
-        let files =
-            read_archive(source, &mut writer).map_err(|error| Error::Files(format!("the build context: {error}")))?;
+        let files = read_archive(source, &mut writer)
+            .map_err(|error| Error::Files(format!("cannot read the build context: {error}")))?;
         writer.flush().map_err(failed("write", Path::new(SPOOL)))?;
         drop(writer);
         Ok(Tree::Archive { spool, files })
@@ -144,7 +144,7 @@ impl Tree {
                 .map_err(failed("read", Path::new(path)))?;
             return Ok(Some(content));
         }
-        Err(Error::Files(format!("{path} of the build context: too many levels of symlinks")))
+        Err(Error::Files(format!("cannot read {path} in the build context: too many levels of symlinks")))
     }
 
     /// Removes ignored files from an archive context. A directory context is returned unchanged.
@@ -170,7 +170,8 @@ impl Tree {
 
     /// Opens the file at the given index for reading.
     pub fn open(&self, number: usize) -> Result<Box<dyn Read>> {
-        let missing = || Error::Files(format!("the daemon asks for file {number} of a context, which there is not"));
+        let missing =
+            || Error::Files(format!("the daemon requested file {number} of the build context, which does not exist"));
         match self {
             Tree::Directory { root, told, .. } => {
                 let path = root.join(&told.get(number).ok_or_else(missing)?.0);
@@ -271,7 +272,7 @@ fn walk(
 ) -> Result<()> {
     let dir = root.join(below);
     if below.components().count() > DEPTH {
-        return Err(Error::Files(format!("{}: it is within more than {DEPTH} directories", dir.display())));
+        return Err(Error::Files(format!("{}: nested more than {DEPTH} directories deep", dir.display())));
     }
     let mut names = Vec::new();
     for entry in std::fs::read_dir(&dir).map_err(failed("read", &dir))? {
@@ -344,7 +345,7 @@ pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl
     while left > 0 {
         let mut chunk = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
         let count = match source.read(&mut chunk) {
-            Ok(0) => return Err(Error::Files(format!("{name} has become shorter while it was read"))),
+            Ok(0) => return Err(Error::Files(format!("{name} was truncated while it was being read"))),
             Ok(count) => count,
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(Error::Files(format!("{name}: {error}"))),

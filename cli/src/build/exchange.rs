@@ -55,7 +55,7 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
     }
     let (mut kind, mut reference, mut place, mut mode) = (String::new(), None, None, None);
     for field in model::csv::fields(text)? {
-        match field.split_once('=').ok_or_else(|| format!("{field:?} is no KEY=VALUE"))? {
+        match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
             ("type", value) => kind = value.to_owned(),
             ("ref", value) => reference = Some(name(value)?),
             ("mode", value @ ("min" | "max")) => mode = Some(value.to_owned()),
@@ -63,7 +63,7 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
             // These options are always enabled.
             ("oci-mediatypes" | "image-manifest", "true") => {}
             (key, value) => {
-                return Err(format!("{key}={value} is not known here: type, ref, {path} and mode=min|max are"));
+                return Err(format!("unknown option {key}={value}: expected type, ref, {path} or mode=min|max"));
             }
         }
     }
@@ -72,7 +72,7 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
         "inline" => None,
         "registry" => Some(reference.ok_or_else(|| lacks("ref"))?),
         "local" => Some(Cache::Directory(place.ok_or_else(|| lacks(path))?, None)),
-        other => return Err(format!("there is no type {other:?}: registry, local and inline are known")),
+        other => return Err(format!("unknown cache type {other:?}: expected registry, local or inline")),
     };
     Ok((cache, mode))
 }
@@ -80,7 +80,9 @@ fn parse(text: &str, path: &str) -> std::result::Result<(Option<Cache>, Option<S
 impl Cache {
     /// Parses a `--cache-from` value: `NAME`, `type=registry,ref=NAME` or `type=local,src=DIRECTORY`.
     pub fn parse(text: &str) -> std::result::Result<Cache, String> {
-        parse(text, "src")?.0.ok_or_else(|| "an inline cache is in an image: type=registry,ref=NAME".to_owned())
+        parse(text, "src")?
+            .0
+            .ok_or_else(|| "an inline cache is in an image: import it with type=registry,ref=NAME".to_owned())
     }
 
     /// Resolves the text after `oci-layout://`: `DIRECTORY:NAME`, `DIRECTORY@DIGEST`, or `DIRECTORY` if the layout has
@@ -118,7 +120,11 @@ impl Cache {
                 let mut spool = spool()?;
                 let place = place(name)?;
                 wait(async { Ok(registries.blob(&place, &digest, &spool).await?) })?;
-                spool.rewind().map_err(|source| Error::File { action: "read", path: "a download".into(), source })?;
+                spool.rewind().map_err(|source| Error::File {
+                    action: "read",
+                    path: "the downloaded layer".into(),
+                    source,
+                })?;
                 Ok(Box::new(spool))
             }
         }
@@ -262,9 +268,9 @@ mod tests {
         assert_eq!(export("type=registry,ref=a,image-manifest=true"), BuildCacheExport::Target);
         assert_eq!(export("type=local,dest=/c,mode=max"), BuildCacheExport::All);
         for (bad, part) in [
-            ("type=gha", "registry, local and inline"),
+            ("type=gha", "registry, local or inline"),
             ("type=registry", "needs ref"),
-            ("type=local,dest=/c", "dest=/c is not known"),
+            ("type=local,dest=/c", "unknown option dest=/c"),
             ("type=inline", "is in an image"),
             ("type=local,src=/c,mode=all", "mode=all"),
             ("A B", "invalid reference"),

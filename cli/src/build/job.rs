@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use api::image::build_ask::What;
 use api::image::build_input::Input;
-use api::image::build_output::Output as Told;
+use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildAsk, BuildDigests, BuildDone, BuildFiles, BuildInput, BuildStart, GetRegistriesRequest};
 use image::manifest::Platform;
 use image::registry::{Insecure, Registries};
@@ -112,10 +112,10 @@ pub async fn execute(client: &mut Client, job: Job, show: &mut Show) -> Result<B
             }
         };
         match message.output {
-            Some(Told::Ask(ask)) => answer(ask, &held, &inputs).await,
-            Some(Told::Export(bytes)) => sink.write(bytes).await?,
-            Some(Told::Done(last)) => done = Some(last),
-            Some(Told::Cache(id)) => cache = Some(id),
+            Some(BuildEvent::Ask(ask)) => answer(ask, &held, &inputs).await,
+            Some(BuildEvent::Export(bytes)) => sink.write(bytes).await?,
+            Some(BuildEvent::Done(last)) => done = Some(last),
+            Some(BuildEvent::Cache(id)) => cache = Some(id),
             Some(told) => show.tell(&told),
             None => {}
         }
@@ -125,7 +125,7 @@ pub async fn execute(client: &mut Client, job: Job, show: &mut Show) -> Result<B
     if let Some(id) = cache {
         exchange::take_all(client, &id, &cache_to, quiet).await?;
     }
-    done.ok_or_else(|| Error::NotConverged("the daemon ended the build without a word".into()))
+    done.ok_or_else(|| Error::NotConverged("the daemon closed the build stream without a result".into()))
 }
 
 /// Returns the credentials that `ADD` may use for git repositories. As with BuildKit, the user must opt in. Otherwise a
@@ -141,7 +141,7 @@ async fn answer(ask: BuildAsk, held: &Arc<Mutex<Held>>, inputs: &mpsc::Sender<Bu
     let input = match tokio::task::spawn_blocking(move || read(ask, &held, &to)).await {
         Ok(Ok(())) => Input::End(true),
         Ok(Err(error)) => Input::Failed(error.to_string()),
-        Err(_) => Input::Failed("reading the context failed".into()),
+        Err(_) => Input::Failed("failed to read the build context".into()),
     };
     // If the daemon has disconnected, the response stream reports the error.
     let _ = inputs.send(BuildInput { input: Some(input) }).await;
@@ -170,33 +170,40 @@ struct Held {
 
 impl Held {
     fn cache(&self, number: u32) -> Result<&Cache> {
-        self.caches.get(number as usize).ok_or_else(|| Error::Files(format!("there is no cache {number}")))
+        self.caches
+            .get(number as usize)
+            .ok_or_else(|| Error::Files(format!("the daemon requested unknown cache source {number}")))
     }
 
     fn remote(&mut self, ask: &BuildAsk) -> Result<&mut (Remote, Option<Tree>)> {
         let key = (ask.context.clone(), ask.keep_git_dir);
         if !self.remotes.contains_key(&key) {
             let remote = Remote::parse(&ask.context).transpose()?;
-            let remote = remote.ok_or_else(|| Error::Files(format!("{}: it cannot be fetched", ask.context)))?;
+            let remote = remote.ok_or_else(|| {
+                Error::Files(format!("cannot fetch {}: not a git repository or an HTTP URL", ask.context))
+            })?;
             let remote = match remote {
                 Remote::Repository(repository) => Remote::Repository(repository.with_access(self.access)?),
                 file @ Remote::File(_) => file,
             };
             self.remotes.insert(key.clone(), (remote, None));
         }
-        self.remotes.get_mut(&key).ok_or_else(|| Error::Files(format!("{}: it is gone", ask.context)))
+        self.remotes
+            .get_mut(&key)
+            .ok_or_else(|| Error::Files(format!("internal error: remote source {} is not registered", ask.context)))
     }
 
     fn tree(&mut self, ask: &BuildAsk) -> Result<&mut Tree> {
         if !ask.remote {
-            let missing = || Error::Files(format!("there is no context {:?}", ask.context));
+            let missing = || Error::Files(format!("unknown build context {:?}", ask.context));
             return self.trees.get_mut(&ask.context).ok_or_else(missing);
         }
         let (remote, tree) = self.remote(ask)?;
         if tree.is_none() {
             *tree = Some(remote.fetch(ask.keep_git_dir)?);
         }
-        tree.as_mut().ok_or_else(|| Error::Files(format!("{}: nothing came", ask.context)))
+        tree.as_mut()
+            .ok_or_else(|| Error::Files(format!("internal error: remote source {} was not fetched", ask.context)))
     }
 }
 
@@ -232,7 +239,7 @@ fn read(ask: BuildAsk, held: &Mutex<Held>, inputs: &mpsc::Sender<BuildInput>) ->
         }
         Some(What::Agent(call)) => {
             let agent = held.agents.iter().find(|agent| agent.id == call.agent);
-            let agent = agent.ok_or_else(|| Error::Files(format!("there is no SSH agent {:?}", call.agent)))?;
+            let agent = agent.ok_or_else(|| Error::Files(format!("unknown SSH agent {:?}", call.agent)))?;
             send(Input::Content(agent.ask(&call.message)?));
         }
         Some(What::Cache(number)) => {
@@ -248,7 +255,7 @@ fn read(ask: BuildAsk, held: &Mutex<Held>, inputs: &mpsc::Sender<BuildInput>) ->
         Some(What::Credentials(image)) => {
             send(Input::Credentials(registry::credentials(&registry::parse(&image)?)?.unwrap_or_default()));
         }
-        None => return Err(Error::Files("the daemon asks for something that this program does not know".into())),
+        None => return Err(Error::Files("the daemon sent a build request that this client does not support".into())),
     }
     Ok(())
 }

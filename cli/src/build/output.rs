@@ -45,14 +45,14 @@ impl Output {
         let fields = model::csv::fields(text)?;
         let (mut kind, mut dest, mut name, mut push) = ("", None, None, false);
         for field in &fields {
-            match field.split_once('=').ok_or_else(|| format!("{field:?} is no KEY=VALUE"))? {
+            match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
                 ("type", value) => kind = value,
                 ("dest", value) => dest = Some(PathBuf::from(value)),
                 ("name", value) => name = Some(value.to_owned()),
                 ("tar", "true") => {}
                 ("rewrite-timestamp", "true") => {}
                 ("push", value) => push = value == "true",
-                (key, _) => return Err(format!("there is no {key} here: type, dest and name are known")),
+                (key, _) => return Err(format!("unknown option {key}: expected type, dest or name")),
             }
         }
         let needed = |dest: Option<PathBuf>| dest.ok_or_else(|| format!("type={kind} needs dest=PATH"));
@@ -63,11 +63,11 @@ impl Output {
             "docker" if dest.is_some() => Ok(Output::Archive(needed(dest)?)),
             "registry" => Ok(Output::Pushed(name)),
             "image" if push => Ok(Output::Pushed(name)),
-            _ if push => Err(format!("type={kind} can't be pushed: type=image can")),
+            _ if push => Err(format!("type={kind} cannot be pushed: use type=image")),
             "image" | "docker" => Ok(name.map_or(Output::Image, Output::Named)),
             "cacheonly" => Ok(Output::Cache),
             other => Err(format!(
-                "there is no type {other:?}: local, tar, oci, docker, image, registry and cacheonly are known"
+                "unknown output type {other:?}: expected local, tar, oci, docker, image, registry or cacheonly"
             )),
         }
     }
@@ -109,7 +109,7 @@ impl Sink {
                 return Ok(Sink { chunks: None, work: None });
             }
             Output::Local(dir) => {
-                let failed = |source| Error::File { action: "make", path: dir.clone(), source };
+                let failed = |source| Error::File { action: "create", path: dir.clone(), source };
                 std::fs::create_dir_all(dir).map_err(failed)?;
                 let root = Root::open(dir).map_err(|error| Error::Files(error.to_string()))?;
                 tokio::task::spawn_blocking(move || {
@@ -148,7 +148,7 @@ impl Sink {
     pub async fn finish(&mut self) -> Result<()> {
         self.chunks = None;
         match self.work.take() {
-            Some(work) => work.await.unwrap_or_else(|_| Err(Error::Files("writing the output failed".into()))),
+            Some(work) => work.await.unwrap_or_else(|_| Err(Error::Files("failed to write the build output".into()))),
             None => Ok(()),
         }
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use api::image::build_output::Output as Told;
+use api::image::build_output::Output as BuildEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use image::Digest;
@@ -23,16 +23,16 @@ pub struct RawJson {
 
 impl RawJson {
     /// Returns the JSON object for an event that occurred at `now` (RFC 3339). `prefix` is prepended to step names.
-    pub fn line(&mut self, told: &Told, prefix: &str, now: &str) -> Option<Value> {
+    pub fn line(&mut self, told: &BuildEvent, prefix: &str, now: &str) -> Option<Value> {
         match told {
-            Told::Step(step) => {
+            BuildEvent::Step(step) => {
                 let name = format!("{prefix}{}", step.name);
                 let digest = Digest::of(format!("{} {name}", step.step).as_bytes());
                 let vertex = json!({"digest": digest, "name": name, "started": now});
                 self.steps.insert(step.step, vertex.clone());
                 Some(json!({"vertexes": [vertex]}))
             }
-            Told::Ended(end) => {
+            BuildEvent::Ended(end) => {
                 let mut vertex = self.steps.get(&end.step)?.clone();
                 vertex["completed"] = now.into();
                 if end.cached {
@@ -43,13 +43,13 @@ impl RawJson {
                 }
                 Some(json!({"vertexes": [vertex]}))
             }
-            Told::Log(log) => {
+            BuildEvent::Log(log) => {
                 let (stream, data) = (if log.stderr { 2 } else { 1 }, STANDARD.encode(&log.text));
                 Some(
                     json!({"logs": [{"vertex": self.vertex(log.step)?, "stream": stream, "data": data, "timestamp": now}]}),
                 )
             }
-            Told::Layer(layer) => {
+            BuildEvent::Layer(layer) => {
                 let (vertex, moved) = (self.vertex(layer.step)?, layer.layer.as_ref()?);
                 let (id, is_done) = status(moved)?;
                 let started = self.layers.entry((layer.step, id.clone())).or_insert_with(|| now.to_owned()).clone();
@@ -68,7 +68,7 @@ impl RawJson {
                 }
                 Some(json!({"statuses": [status]}))
             }
-            Told::Warning(text) => Some(json!({"warnings": [{"level": 1, "short": STANDARD.encode(text)}]})),
+            BuildEvent::Warning(text) => Some(json!({"warnings": [{"level": 1, "short": STANDARD.encode(text)}]})),
             _ => None,
         }
     }
@@ -87,17 +87,17 @@ mod tests {
     #[test]
     fn steps_logs_and_layers_are_those_of_buildkit() {
         let mut raw = RawJson::default();
-        let mut line = |told: Told, now: &str| raw.line(&told, "", now).unwrap();
-        let begun = line(Told::Step(BuildStep { step: 1, name: "[1/2] FROM x".into() }), "t1");
+        let mut line = |told: BuildEvent, now: &str| raw.line(&told, "", now).unwrap();
+        let begun = line(BuildEvent::Step(BuildStep { step: 1, name: "[1/2] FROM x".into() }), "t1");
         let vertex = &begun["vertexes"][0];
         assert_eq!((&vertex["name"], &vertex["started"]), (&json!("[1/2] FROM x"), &json!("t1")));
         let digest = vertex["digest"].clone();
-        let log = line(Told::Log(BuildLog { step: 1, text: b"hi\n".to_vec(), stderr: true }), "t2");
+        let log = line(BuildEvent::Log(BuildLog { step: 1, text: b"hi\n".to_vec(), stderr: true }), "t2");
         assert_eq!(log, json!({"logs": [{"vertex": digest, "stream": 2, "data": "aGkK", "timestamp": "t2"}]}));
         let layer = |state: LayerState, current| {
             let layer =
                 LayerProgress { digest: "sha256:a".into(), state: state.into(), current, total: 9, detail: None };
-            Told::Layer(BuildLayer { step: 1, layer: Some(layer) })
+            BuildEvent::Layer(BuildLayer { step: 1, layer: Some(layer) })
         };
         assert_eq!(line(layer(LayerState::Downloading, 4), "t3")["statuses"][0]["current"], 4);
         let done = &line(layer(LayerState::Downloaded, 0), "t4")["statuses"][0];
@@ -105,10 +105,10 @@ mod tests {
             *done,
             json!({"id": "sha256:a", "vertex": digest, "total": 9, "current": 9, "timestamp": "t4", "started": "t3", "completed": "t4"})
         );
-        let ended = line(Told::Ended(BuildStepEnd { step: 1, cached: true, error: None }), "t5");
+        let ended = line(BuildEvent::Ended(BuildStepEnd { step: 1, cached: true, error: None }), "t5");
         let expected =
             json!({"digest": digest, "name": "[1/2] FROM x", "started": "t1", "completed": "t5", "cached": true});
         assert_eq!(ended["vertexes"][0], expected);
-        assert_eq!(raw.line(&Told::Cache(String::new()), "", ""), None);
+        assert_eq!(raw.line(&BuildEvent::Cache(String::new()), "", ""), None);
     }
 }

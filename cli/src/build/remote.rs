@@ -116,11 +116,11 @@ impl Checkout {
             match DirBuilder::new().mode(0o700).create(&root) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 made => {
-                    let keeper = made.and_then(|()| Keeper::new(DIRECTORY, &root)).map_err(failed("make", &root))?;
+                    let keeper = made.and_then(|()| Keeper::new(DIRECTORY, &root)).map_err(failed("create", &root))?;
                     return Ok(Checkout { root, _keeper: keeper });
                 }
             }
         }
-        Err(Error::Files("there is no directory left for a repository".into()))
+        Err(Error::Files("cannot create a temporary directory for the git checkout: all names are in use".into()))
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use api::image::build_output::Output as Told;
+use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildDone, LayerProgress};
 
 use super::layers::{share, status};
@@ -38,10 +38,10 @@ impl Mode {
             "auto" if terminal::stderr_is_terminal() => Ok(Mode::Terminal),
             "auto" | "plain" => Ok(Mode::Plain),
             "tty" if terminal::stderr_is_terminal() => Ok(Mode::Terminal),
-            "tty" => Err("standard error is no terminal".to_owned()),
+            "tty" => Err("standard error is not a terminal".to_owned()),
             "quiet" | "none" => Ok(Mode::Quiet),
             "rawjson" => Ok(Mode::Json),
-            other => Err(format!("{other:?} is none of auto, plain, tty, quiet and rawjson")),
+            other => Err(format!("unknown progress type {other:?}: expected auto, plain, tty, quiet or rawjson")),
         }
     }
 
@@ -118,7 +118,7 @@ impl Show {
     }
 
     /// Displays a build event from the daemon.
-    pub fn tell(&mut self, told: &Told) {
+    pub fn tell(&mut self, told: &BuildEvent) {
         if self.mode == Mode::Json {
             let (prefix, now) = (self.prefix(), clock::now().to_rfc3339());
             if let Some(line) = self.raw.line(told, &prefix, &now) {
@@ -127,16 +127,16 @@ impl Show {
             return;
         }
         match told {
-            Told::Step(step) => {
+            BuildEvent::Step(step) => {
                 let (name, began) = (step.name.clone(), Instant::now());
                 self.plain(&format!("\n#{} {}", step.step, printable(&format!("{}{name}", self.prefix()))));
                 let (partial, state, last, layers) = Default::default();
                 self.steps.insert(step.step, Step { name, began, partial, state, last, layers });
             }
-            Told::Log(log) => self.log(log.step, &log.text),
-            Told::Layer(layer) => layer.layer.iter().for_each(|moved| self.layer(layer.step, moved)),
-            Told::Ended(end) => self.end(end.step, end.cached, end.error.as_deref()),
-            Told::Warning(text) => self.line(&printable(text)),
+            BuildEvent::Log(log) => self.log(log.step, &log.text),
+            BuildEvent::Layer(layer) => layer.layer.iter().for_each(|moved| self.layer(layer.step, moved)),
+            BuildEvent::Ended(end) => self.end(end.step, end.cached, end.error.as_deref()),
+            BuildEvent::Warning(text) => self.line(&printable(text)),
             _ => {}
         }
         self.draw();

@@ -56,11 +56,11 @@ impl Sources {
             return Sources::archive(tree, file, text);
         }
         if file != DOCKERFILE || text.is_some() {
-            let what = format!("-f {file} with a Dockerfile by itself for a context");
-            return Err(Error::Unsupported { what, instead: "give a directory, or an archive".into() });
+            let what = format!("-f {file} with a Dockerfile as the build context");
+            return Err(Error::Unsupported { what, instead: "use a directory or an archive as the context".into() });
         }
         source.take(SIZE_LIMIT as u64 + 1).read_to_end(&mut head).map_err(failed)?;
-        let problem = "there is no build context: the Dockerfile came alone".to_owned();
+        let problem = "there is no build context: only a Dockerfile was given".to_owned();
         let dockerfile = Dockerfile { name: DOCKERFILE.into(), text: head, path: None };
         Ok(Sources { dockerfile, tree: None, problem: Some(problem) })
     }
@@ -133,8 +133,7 @@ fn further(source: &str) -> Result<Tree> {
     match elsewhere(source)? {
         None if source.contains("://") => Err(Error::Unsupported {
             what: format!("the build context {source}"),
-            instead: "directories, repositories, archives of the web, docker-image:// and oci-layout:// are contexts"
-                .into(),
+            instead: "use a directory, a git repository, an archive URL, docker-image:// or oci-layout://".into(),
         }),
         None => Tree::directory(Path::new(source), ignore_rules(Path::new(source), None)?),
         Some(remote @ Remote::Repository(_)) => remote.fetch(false),

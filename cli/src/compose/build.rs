@@ -196,7 +196,10 @@ fn builds(loaded: &Loaded, chosen: impl Fn(&Service<'_>) -> bool) -> Result<Vec<
         let Some(next) = wanted.iter().find(|name| found.get(*name).is_some_and(|own| own.needs.iter().all(done)))
         else {
             let names: Vec<&str> = found.keys().map(String::as_str).collect();
-            return Err(Error::Compose(format!("the builds of these services need each other: {}", names.join(", "))));
+            return Err(Error::Compose(format!(
+                "circular dependency between the builds of these services: {}",
+                names.join(", ")
+            )));
         };
         let next = next.clone();
         if let Some(build) = found.remove(&next) {

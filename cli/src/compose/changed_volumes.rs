@@ -26,7 +26,7 @@ pub async fn renew(client: &mut Client, stack: &Stack, yes: bool) -> Result<()> 
         let agreed = yes || (terminal::stdin_is_terminal() && terminal::confirm(&question)?);
         if !agreed {
             manner::warn(&format!(
-                "volume {name} is not as the Compose file has it and stays as it is; --yes makes it again, without what is in it"
+                "volume {name} does not match the Compose file and was left unchanged; use --yes to recreate it (data will be lost)"
             ));
             continue;
         }

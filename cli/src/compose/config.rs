@@ -116,15 +116,15 @@ impl ConfigArgs {
 /// Validates the project and prints its configuration.
 pub async fn config(host: &Host, project: &ProjectArgs, args: ConfigArgs) -> Result<()> {
     if args.format.as_deref() == Some("table") && !args.variables {
-        let reason = "only --variables prints a table".into();
+        let reason = "the table format requires --variables".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
     let pinned = args.resolve_image_digests || args.lock_image_digests;
     let text = if args.variables || args.no_interpolate {
         if let Some(flag) = args.of_values() {
             return Err(Error::Unsupported {
-                what: format!("{flag} of a project whose variables are left as they are"),
-                instead: "drop --no-interpolate or --variables".into(),
+                what: format!("{flag} without variable interpolation"),
+                instead: "remove --no-interpolate or --variables".into(),
             });
         }
         uninterpolated(&project.template(args.reading())?, &args)?
@@ -195,7 +195,7 @@ fn uninterpolated(model: &Model, args: &ConfigArgs) -> Result<String> {
     }
     if !args.variables {
         if !args.only.is_empty() {
-            eprintln!("WARNING: with --no-interpolate services cannot be chosen: the whole model follows");
+            eprintln!("WARNING: services cannot be selected with --no-interpolate; printing the full model");
         }
         return Ok(if args.json() { format!("{:#}\n", model.config_json()) } else { model.config_yaml() });
     }

@@ -107,8 +107,7 @@ fn ask(summary: &str, skip: &str) -> Result<(), String> {
         eprintln!("{summary}");
         if !terminal::stdin_is_terminal() {
             return Err(format!(
-                "a remote Compose file needs confirmation, and there is no terminal to ask on. Nothing was done. If you \
-                 trust its source, {skip}"
+                "a remote Compose file needs confirmation, but standard input is not a terminal. No changes were made. If you trust its source, {skip}"
             ));
         }
         match terminal::confirm_on_stderr("Continue only if you trust the source. Continue?") {
@@ -156,7 +155,7 @@ fn privileges(project: &Project, inputs: &Inputs) -> String {
         return String::new();
     }
     let lines: String = lines.iter().map(|line| format!("  {}\n", shown(line))).collect();
-    format!("\nIt wants these privileges and local files:\n{lines}")
+    format!("\nIt requests these privileges and local files:\n{lines}")
 }
 
 /// Returns `path` with symlinks resolved, or `None` if the result is inside the fetched content.

@@ -37,7 +37,7 @@ pub fn judge(view: &View, keys: &[String], goal: Goal, since: u64) -> Verdict {
     let mut verdict = Verdict::Reached;
     for key in keys {
         let Some(service) = view.service(key) else {
-            return Verdict::Failed(format!("service {key} is gone"));
+            return Verdict::Failed(format!("service {key} no longer exists"));
         };
         match judge_service(view, service, goal) {
             Verdict::Failed(reason) => return Verdict::Failed(reason),
@@ -76,7 +76,7 @@ fn judge_task(view: &View, task: &Task, goal: Goal) -> Verdict {
     let code = container.and_then(|container| container.exit_code);
     match (status.state, goal) {
         (TaskState::Rejected, _) => {
-            let reason = status.error.as_deref().unwrap_or("the node refused it");
+            let reason = status.error.as_deref().unwrap_or("rejected by the node");
             Verdict::Failed(format!("{}: {reason}", task.name))
         }
         // The container failed to start, or a post-start hook failed.
@@ -88,9 +88,9 @@ fn judge_task(view: &View, task: &Task, goal: Goal) -> Verdict {
             Verdict::Failed(format!("{} exited with code {}", task.name, code.unwrap_or(1)))
         }
         (TaskState::Complete, Goal::Serving | Goal::Completed) if code != Some(0) => {
-            Verdict::Failed(format!("{} ended", task.name))
+            Verdict::Failed(format!("{} exited", task.name))
         }
-        (TaskState::Orphaned, _) => Verdict::Failed(format!("{}: its node is gone", task.name)),
+        (TaskState::Orphaned, _) => Verdict::Failed(format!("{}: its node is down or was removed", task.name)),
         (state, _) if state.is_terminal() => Verdict::Reached,
         (state, Goal::Created) => {
             if state >= TaskState::Ready {
@@ -162,7 +162,7 @@ mod tests {
 
     fn verdict(task: Task, goal: Goal) -> Verdict {
         let view = View { services: vec![service()], tasks: vec![task], version: 5, ..View::default() };
-        assert_eq!(judge(&view, &["web".into()], goal, 6), Verdict::Pending, "an older view says nothing");
+        assert_eq!(judge(&view, &["web".into()], goal, 6), Verdict::Pending, "an outdated snapshot must be pending");
         judge(&view, &["web".into()], goal, 5)
     }
 

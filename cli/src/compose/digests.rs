@@ -77,8 +77,7 @@ pub fn warn_of_steps(project: &Project) {
     };
     for name in project.services.iter().filter(|(_, node)| has_image(node)).map(|(name, _)| name) {
         eprintln!(
-            "WARNING: service {name:?}: images of pre_start are not in what --lock-image-digests prints: the whole output of \
-             --resolve-image-digests has them"
+            "WARNING: service {name:?}: --lock-image-digests does not include pre_start images; use the full output of --resolve-image-digests to pin them"
         );
     }
 }

@@ -30,7 +30,7 @@ pub struct DownArgs {
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
     /// Remove images used by services: "local" for images without a custom name, or "all"
-    #[arg(long, value_name = "WHICH", value_enum, hide_possible_values = true)]
+    #[arg(long, value_name = "TYPE", value_enum, hide_possible_values = true)]
     rmi: Option<Images>,
     /// Seconds to wait after the stop signal before sending SIGKILL
     #[arg(short, long, value_name = "SECONDS")]
@@ -235,7 +235,7 @@ async fn remove_images(client: &mut Client, images: BTreeSet<String>) -> Result<
             Ok(_) => progress::done("Image", &image, "Removed"),
             Err(status) if status.code() == tonic::Code::NotFound => {}
             Err(status) if status.code() == tonic::Code::FailedPrecondition => {
-                manner::warn(&format!("image {image} stays: {}", status.message()));
+                manner::warn(&format!("image {image} was not removed: {}", status.message()));
             }
             Err(status) => return Err(status.into()),
         }
@@ -272,7 +272,7 @@ async fn services(
     if !orphans.is_empty() {
         let names = orphans.join(", ");
         manner::warn(&format!(
-            "services {names} are not in the Compose file and go on; end them with --remove-orphans"
+            "services {names} are not in the Compose file and were left running; use --remove-orphans to remove them"
         ));
     }
     Ok(kept)
@@ -317,7 +317,7 @@ pub async fn wait_for_containers(client: &mut Client, project: &str, keys: &[Str
         if tokio::time::Instant::now() > deadline {
             let names = left.join(", ");
             return Err(Error::NotConverged(format!(
-                "containers {names} have ended but are not removed yet; see the daemon's log"
+                "containers {names} have stopped but are not removed yet; see the daemon's log"
             )));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -77,8 +77,8 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
             found.truncate(if all || own == 0 { found.len() } else { own });
             if source == "-" && found.len() > 1 {
                 return Err(Error::Unsupported {
-                    what: "a tar on standard input for several containers".into(),
-                    instead: "it can be read only once: choose one with --index".into(),
+                    what: "copying from standard input to multiple containers".into(),
+                    instead: "the archive can be read only once; select one container with --index".into(),
                 });
             }
             for container in found {
@@ -92,7 +92,7 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
         }
         (Some(_), Some(_)) => Err(Error::Unsupported {
             what: "copying between services".into(),
-            instead: "copy to this machine first".into(),
+            instead: "copy to the local filesystem first".into(),
         }),
         (None, None) => {
             let reason = "one of source and destination must be SERVICE:PATH".into();

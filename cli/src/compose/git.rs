@@ -20,7 +20,7 @@ const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "
 pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
     let switch = std::env::var(SWITCH).unwrap_or_default();
     if matches!(switch.as_str(), "0" | "f" | "F" | "false" | "FALSE" | "False") {
-        return Err(repository.failed(format!("{SWITCH} says that no repositories are to be fetched")));
+        return Err(repository.failed(format!("git remotes are disabled by {SWITCH}")));
     }
     let cache = cache_path("compose-git")?;
     make(&cache)?;
@@ -59,8 +59,8 @@ fn find(repository: &GitRef, checkout: &Path) -> Result<PathBuf> {
     };
     let inside = repository.inside().display();
     let file = file.ok_or_else(|| match repository.inside().as_os_str().is_empty() {
-        true => repository.failed("it has no Compose file"),
-        false => repository.failed(format!("it has no Compose file in {inside}")),
+        true => repository.failed("no Compose file found"),
+        false => repository.failed(format!("no Compose file found in {inside}")),
     })?;
     repository.within(checkout, &file)?;
     Ok(file)

@@ -93,7 +93,7 @@ async fn watch(client: &mut Client, project: &str, follow: bool) -> Option<Watch
 /// Warns that new containers will be missed. The logs of running containers do not depend on the managers, so they
 /// continue.
 fn unwatched(error: &Error) {
-    eprintln!("orca: containers that start later are not shown: {error}");
+    eprintln!("orca: logs of containers that start later will not be shown: {error}");
 }
 
 async fn next(watch: &mut Option<Watch>) -> Result<View> {

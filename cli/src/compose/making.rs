@@ -127,7 +127,8 @@ pub async fn draft(client: &mut Client, project: &ProjectArgs) -> Result<(ApplyS
     let loaded = project.load(&[])?;
     let needs_programs = !loaded.providers()?.is_empty() || !compose_spec::models(&loaded.project).is_empty();
     if needs_programs {
-        let instead = "what they answer is known only when they run; `orca up --dry-run` tells the rest".into();
+        let instead =
+            "their results are known only when they run; use `orca up --dry-run` to preview the other changes".into();
         return Err(Error::Unsupported { what: "a plan with providers or models".into(), instead });
     }
     let stack = loaded.stack(&[], false, &[])?;
@@ -141,11 +142,11 @@ pub async fn unstarted(_: Stack, provider: &compose_spec::Provider) -> Result<()
     let needs: Vec<&str> = provider.needs.iter().map(|(service, _)| service.as_str()).collect();
     Err(Error::Unsupported {
         what: format!(
-            "the provider of service {} without the containers that it depends on ({})",
+            "running the provider of service {} without starting the containers that it depends on ({})",
             provider.service,
             needs.join(", ")
         ),
-        instead: "orca compose up starts them first".into(),
+        instead: "use `orca compose up`, which starts them first".into(),
     })
 }
 
@@ -360,7 +361,7 @@ async fn ending(client: &mut Client, project: &str, planned: &Planned) -> Result
 pub async fn pin(client: &mut Client, stack: &mut Stack) -> Result<()> {
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let node: NodeId =
-        node.id.parse().map_err(|error| Error::Start { action: "tell its node id", reason: format!("{error}") })?;
+        node.id.parse().map_err(|error| Error::Start { action: "report its node ID", reason: format!("{error}") })?;
     for service in &mut stack.services {
         service.placement.node = Some(node);
     }

@@ -44,7 +44,7 @@ pub async fn ensure(project: &Project) -> Result<Variables> {
     let status = json(["status", "--json"]).await?;
     let endpoint = status["endpoint"].as_str().unwrap_or_default();
     if endpoint.is_empty() {
-        return Err(Error::NotConverged(format!("{} status --json names no endpoint", program.display())));
+        return Err(Error::NotConverged(format!("the output of {} status --json has no endpoint", program.display())));
     }
     Ok(compose_spec::model_variables(project, endpoint))
 }

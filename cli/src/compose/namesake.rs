@@ -21,8 +21,7 @@ pub async fn check(client: &mut Client, loaded: &Loaded) -> Result<()> {
     match other(&ps::containers(client, name, &[], false).await?, directory) {
         None => Ok(()),
         Some(other) => Err(Error::NotConverged(format!(
-            "the application of {other} is called {name}, too, and runs: give this one another name, with `name:` in its \
-             Compose file or -p NAME; -p {name} means the other"
+            "a project named {name} is already running from {other}: rename this one with `name:` in its Compose file or -p NAME, or use -p {name} to operate on the running project"
         ))),
     }
 }

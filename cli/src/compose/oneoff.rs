@@ -191,7 +191,9 @@ fn service(stack: &Stack, key: &str) -> Result<(ServiceSpec, Contents)> {
     let container = &service.container;
     let secret = container.secrets.iter().find(|file| file.template).map(|file| &file.secret);
     if let Some(name) = secret.or(container.configs.iter().find(|file| file.template).map(|file| &file.config)) {
-        return Err(Error::Compose(format!("{name} is a template, which is filled in for tasks of a service only")));
+        return Err(Error::Compose(format!(
+            "{name} is a template, which can be rendered only for service tasks, not for one-off containers"
+        )));
     }
     let missing = |kind: &'static str, name: &str| Error::NotFound { kind, name: name.to_owned() };
     let secret = |name: &str| {

@@ -98,7 +98,7 @@ pub async fn run(project: &Project, provider: &Provider, verb: Verb) -> Result<P
     let failed = |reason: String| Error::NotConverged(format!("service {}: {reason}", provider.service));
     let kind = &provider.kind;
     let program = find(kind).ok_or_else(|| {
-        failed(format!("its provider {kind:?} is not here: there is no orca-{kind}, docker-{kind} or {kind} in PATH"))
+        failed(format!("provider {kind:?} not found: there is no orca-{kind}, docker-{kind} or {kind} in PATH"))
     })?;
     let metadata = metadata(&program, project).await;
     if verb == Verb::Stop && metadata.get("stop").is_none() {
@@ -111,11 +111,11 @@ pub async fn run(project: &Project, provider: &Provider, verb: Verb) -> Result<P
     let spawned = command.spawn();
     let mut child = spawned.map_err(|source| Error::File { action: "run", path: program.clone(), source })?;
     let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-        return Err(failed("its provider has no standard streams".into()));
+        return Err(failed("cannot open the provider's standard input and output".into()));
     };
     let provided = converse(project, provider, stdin, BufReader::new(stdout)).await.map_err(failed)?;
     let status = child.wait().await.map_err(|source| Error::File { action: "wait for", path: program, source })?;
-    if status.success() { Ok(provided) } else { Err(failed(format!("its provider {kind:?} ended with {status}"))) }
+    if status.success() { Ok(provided) } else { Err(failed(format!("provider {kind:?} failed with {status}"))) }
 }
 
 /// Handles the provider's messages until it closes its output. Responses are written by a separate task to avoid a
@@ -143,7 +143,7 @@ async fn converse(
             Ok(0) => break Ok(provided),
             Ok(_) if line.trim().is_empty() => continue,
             Ok(_) => {}
-            Err(error) => break Err(format!("its provider cannot be read from: {error}")),
+            Err(error) => break Err(format!("cannot read from the provider: {error}")),
         }
         match message(&line).and_then(|message| take(message, provider, &mut provided)) {
             Ok(false) => {}
@@ -164,7 +164,7 @@ async fn converse(
 
 /// Parses a message into its type and text.
 fn message(line: &str) -> Result<(String, String), String> {
-    let invalid = || format!("its provider said what makes no sense: {}", printable(line.trim()));
+    let invalid = || format!("invalid message from the provider: {}", printable(line.trim()));
     let value: Value = serde_json::from_str(line).map_err(|_| invalid())?;
     let kind = value["type"].as_str().ok_or_else(invalid)?.to_owned();
     Ok((kind, value["message"].as_str().unwrap_or_default().to_owned()))
@@ -174,7 +174,8 @@ fn message(line: &str) -> Result<(String, String), String> {
 fn take((kind, text): (String, String), provider: &Provider, provided: &mut Provided) -> Result<bool, String> {
     let pair = || {
         let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
-        pair.filter(|(key, _)| !key.is_empty()).ok_or_else(|| format!("its provider set {text:?}: expected KEY=VALUE"))
+        pair.filter(|(key, _)| !key.is_empty())
+            .ok_or_else(|| format!("invalid variable {text:?} from the provider: expected KEY=VALUE"))
     };
     match kind.as_str() {
         "error" => return Err(printable(&text)),
@@ -183,7 +184,7 @@ fn take((kind, text): (String, String), provider: &Provider, provided: &mut Prov
         "setenv" => drop(pair().map(|(key, value)| provided.prefixed.insert(key, value))?),
         "rawsetenv" => drop(pair().map(|(key, value)| provided.raw.insert(key, value))?),
         "get-service-config" => return Ok(true),
-        other => return Err(format!("its provider sent a message of type {other:?}, which Compose does not have")),
+        other => return Err(format!("unknown message type {other:?} from the provider")),
     }
     Ok(false)
 }
@@ -206,7 +207,7 @@ fn options(provider: &Provider, metadata: &Value, verb: Verb) -> Result<Vec<Stri
     let required = known.iter().filter(|parameter| parameter["required"].as_bool() == Some(true));
     for name in required.filter_map(|parameter| parameter["name"].as_str()) {
         if !provider.options.iter().any(|(key, _)| key == name) {
-            return Err(format!("its provider {:?} needs the option {name:?}", provider.kind));
+            return Err(format!("provider {:?} requires the option {name:?}", provider.kind));
         }
     }
     let given =

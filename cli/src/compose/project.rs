@@ -70,7 +70,7 @@ impl Files for Disk {
         let mut bytes = Vec::new();
         file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(|source| error(source.to_string()))?;
         if bytes.len() as u64 > FILE_MAX {
-            return Err(error(format!("it is larger than {} MiB", FILE_MAX >> 20)));
+            return Err(error(format!("the file is larger than {} MiB", FILE_MAX >> 20)));
         }
         Ok(Some(bytes))
     }
@@ -317,7 +317,7 @@ fn read_stdin() -> Result<Vec<u8>> {
     let read = std::io::stdin().lock().take(FILE_MAX + 1).read_to_end(&mut bytes);
     let error = |source| Error::File { action: "read", path: "standard input".into(), source };
     if read.map_err(error)? as u64 > FILE_MAX {
-        return Err(error(std::io::Error::other("it is larger than 16 MiB")));
+        return Err(error(std::io::Error::other("the input is larger than 16 MiB")));
     }
     *known = Some(bytes.clone());
     Ok(bytes)
@@ -351,7 +351,7 @@ impl Loaded {
                 Some(value) if value.as_str() == Some("keep") => kept.push(service.name.to_owned()),
                 Some(_) => {
                     let place = format!("services.{}.x-orca-replicas", service.name);
-                    return Err(Error::Compose(format!("{place}: expected keep, or nothing")));
+                    return Err(Error::Compose(format!("{place}: the only supported value is keep")));
                 }
             }
         }
@@ -387,8 +387,8 @@ impl Loaded {
         match unused.networks.first() {
             None => Ok(unused.volumes),
             Some(name) => Err(Error::Unsupported {
-                what: format!("network {name}, which no service uses,"),
-                instead: "a project's network comes with the first service on it; `orca network create` makes others"
+                what: format!("creating network {name}, which no service uses,"),
+                instead: "a project network is created with the first service that uses it; create other networks with `orca network create`"
                     .into(),
             }),
         }

@@ -215,8 +215,8 @@ impl Source {
     fn read(path: PathBuf, base: PathBuf, extended_as: Option<String>) -> Result<Self> {
         if path.as_os_str() == "-" {
             return Err(Error::Unsupported {
-                what: "publishing standard input".into(),
-                instead: "write it into a file".into(),
+                what: "publishing a Compose file from standard input".into(),
+                instead: "save it to a file first".into(),
             });
         }
         let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
@@ -227,19 +227,19 @@ impl Source {
         if let Some(include) = contents.includes.first() {
             return Err(Error::Unsupported {
                 what: format!("publishing {}, which includes the local file {include}", path.display()),
-                instead: "publish that one first, and include it as oci://…".into(),
+                instead: "publish the included file first, and include it as oci://…".into(),
             });
         }
         let mut named = contents.env_files.iter().chain(&contents.extends);
         if let Some(named) = named.find(|named| named.path.contains('$')) {
             return Err(Error::Unsupported {
                 what: format!(
-                    "publishing {}, in which service {:?} names {}",
+                    "publishing {}, in which service {:?} refers to the file {}",
                     path.display(),
                     named.service,
                     named.path
                 ),
-                instead: "write the name without variables".into(),
+                instead: "write the path without variables".into(),
             });
         }
         // The file was already parsed as YAML, so it is valid UTF-8.
@@ -271,7 +271,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > FILE_MAX {
-        return Err(failed(std::io::Error::other(format!("it is larger than {} MiB", FILE_MAX >> 20))));
+        return Err(failed(std::io::Error::other(format!("the file is larger than {} MiB", FILE_MAX >> 20))));
     }
     Ok(Some(bytes))
 }
@@ -286,7 +286,7 @@ fn only_built(loaded: &Loaded) -> Result<()> {
         return Ok(());
     }
     Err(Error::NotConverged(format!(
-        "services {} have a build section and no image: give each the image's name, under which it is pushed",
+        "services {} have a build section and no image: set `image` on each to the name to push it as",
         names.join(", ")
     )))
 }
@@ -300,7 +300,7 @@ fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> 
     let variables = variables(bundle);
     if !args.with_env && !variables.is_empty() {
         return Err(Error::NotConverged(format!(
-            "{}\nthey may be secret: publish them with --with-env, or take them out of the files",
+            "{}\nthese values may be secret: use --with-env to publish them, or remove them from the files",
             variables.join("\n")
         )));
     }
@@ -310,11 +310,11 @@ fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> 
     }
     let binds = binds(loaded);
     if !binds.is_empty() {
-        questions.push(("the names of these directories and files, not what is in them", binds));
+        questions.push(("these bind mount paths (but not their contents)", binds));
     }
     let secrets = secrets(bundle, args.with_env)?;
     if !secrets.is_empty() {
-        questions.push(("what looks like secrets", secrets));
+        questions.push(("possible secrets", secrets));
     }
     for (what, lines) in questions {
         eprintln!("WARNING: this publishes {what}:\n{}", lines.join("\n"));
@@ -333,7 +333,7 @@ fn variables(bundle: &Bundle) -> Vec<String> {
             env_files.iter().map(|named| format!("service {:?} has the env_file {}", named.service, named.path)),
         );
         lines.extend(with_variables.iter().map(|service| format!("service {service:?} sets variables")));
-        lines.extend(with_content.iter().map(|config| format!("config {config:?} has its content in the file")));
+        lines.extend(with_content.iter().map(|config| format!("config {config:?} has inline content")));
     }
     lines
 }

@@ -59,7 +59,7 @@ pub fn local(path: &str) -> Option<Result<PathBuf>> {
     compose_spec::publish::is_remote(path).then(|| {
         Err(Error::Unsupported {
             what: format!("the Compose file {path}"),
-            instead: "only oci:// and git repositories are fetched: https://….git, ssh://…, git://…, git@HOST:…".into(),
+            instead: "only oci:// references and git repositories (https://….git, ssh://…, git://…, git@HOST:…) can be fetched".into(),
         })
     })
 }
@@ -139,7 +139,7 @@ fn check(name: &str, manifest: &ArtifactManifest) -> Result<()> {
     if [PROJECT, EMPTY_CONFIG].contains(&is) {
         return Ok(());
     }
-    Err(Error::Registry(format!("{SCHEME}{name} is not a Compose application, but {is:?}")))
+    Err(Error::Registry(format!("{SCHEME}{name} is not a Compose application: its artifact type is {is:?}")))
 }
 
 /// Converts an artifact's layers into file contents by name.
@@ -160,7 +160,7 @@ pub fn files(name: &str, parts: &[Part]) -> Result<BTreeMap<String, Vec<u8>>> {
         // Only top-level Compose files may use the main file's name.
         let is_main = part.media_type == FILE && !part.annotations.contains_key(EXTENDS);
         if !is_plain || (file == MAIN) != is_main {
-            return Err(Error::Registry(format!("{SCHEME}{name}: {file:?} is no name for a file of an application")));
+            return Err(Error::Registry(format!("{SCHEME}{name}: invalid file name {file:?} in the artifact")));
         }
         let content = files.entry(file.to_owned()).or_default();
         if file == MAIN && !content.is_empty() {
@@ -196,7 +196,9 @@ pub fn cache_path(of: &str) -> Result<PathBuf> {
     let set = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = set("XDG_CACHE_HOME").or_else(|| Some(set("HOME")?.join(".cache")));
     let cache = cache.ok_or_else(|| {
-        Error::Registry("neither XDG_CACHE_HOME nor HOME says where Compose files from elsewhere are kept".into())
+        Error::Registry(
+            "cannot locate the cache for remote Compose files: set XDG_CACHE_HOME or HOME to an absolute path".into(),
+        )
     })?;
     // The loader resolves `..` in the paths of fetched files, so this path must be resolved too for `is_fetched` to
     // compare them.
@@ -208,7 +210,7 @@ pub fn cache_path(of: &str) -> Result<PathBuf> {
 /// Creates a directory and its parents with mode 0700.
 pub fn make(directory: &Path) -> Result<()> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    made.map_err(failed("make", directory))
+    made.map_err(failed("create", directory))
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
@@ -264,8 +266,7 @@ pub fn check_paths(project: &Project) -> Result<()> {
         if let Some(path) = binds.chain(watched).chain(context).find(|path| path.starts_with(&cache)) {
             let inside: PathBuf = path.strip_prefix(&cache).unwrap_or(&path).components().skip(2).collect();
             return Err(Error::NotConverged(format!(
-                "service {:?} of a published application needs ./{}, which was not published: say with --project-directory \
-                 which directory of this machine has it",
+                "service {:?} of a published application needs ./{}, which was not published: use --project-directory to select a local directory that contains it",
                 service.name,
                 inside.display()
             )));

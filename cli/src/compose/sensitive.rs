@@ -58,7 +58,7 @@ mod tests {
         ] {
             assert_eq!(suspicious(line).first().map(|(_, name)| *name), expected, "{line}");
         }
-        assert_eq!(PATTERNS.len(), 10, "every pattern is one");
+        assert_eq!(PATTERNS.len(), 10, "every pattern must compile");
         assert_eq!(suspicious("a\nPASSWORD=hunter22\n")[0].0, 2);
     }
 }

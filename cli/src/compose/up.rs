@@ -131,7 +131,7 @@ pub async fn scale_services(host: &Host, project: &ProjectArgs, args: ScaleArgs)
 /// Parses `SERVICE=NUMBER`.
 pub fn scale(text: &str) -> Result<(String, u32), String> {
     let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
-    let number = number.parse().map_err(|_| format!("{number:?} is not a number of containers"))?;
+    let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
     Ok((service.to_owned(), number))
 }
 
@@ -140,7 +140,7 @@ pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> 
     super::consent::assume_yes(args.making.yes);
     let loaded = project.load(&args.services)?;
     if loaded.project.services.is_empty() && !loaded.all_resources {
-        let reason = "no service selected: the Compose file has none that needs no profile; --profile NAME enables one";
+        let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
         return Err(Error::NotConverged(reason.into()));
     }
     let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
@@ -231,7 +231,7 @@ pub async fn foresee(client: &mut Client, loaded: &Loaded, services: &[String]) 
 fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<String>> {
     let keys: BTreeSet<String> = stack.services.iter().map(|service| service.owner().to_owned()).collect();
     if let Some(other) = args.attach.iter().find(|service| !keys.contains(*service)) {
-        let reason = "it is none of the services that are brought up".into();
+        let reason = "not one of the services being started".into();
         return Err(Error::Flag { flag: "--attach", value: other.clone(), reason });
     }
     let mut shown = keys;
@@ -297,8 +297,7 @@ pub async fn converge(
 
 /// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
 /// do not start stopped ones.
-const GOES_ON: &str = "What has begun is continuing in background: `orca ps -a` shows how far it is, and `orca up -d` starts what is \
-                       still stopped";
+const GOES_ON: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
 
 /// Appends a notice to a connection error, saying that the operation continues in the background.
 pub fn goes_on(error: Error) -> Error {

@@ -296,7 +296,7 @@ pub async fn wait(host: &Host, project: &ProjectArgs, args: WaitArgs) -> Result<
     let (client, mut containers) = running(host, project, &args.services).await?;
     containers.retain(|container| !ps::is_step(container));
     if containers.is_empty() {
-        return Err(Error::NotConverged(format!("nothing runs of {}", args.services.join(", "))));
+        return Err(Error::NotConverged(format!("no running containers for {}", args.services.join(", "))));
     }
     if host.dry_run {
         return match args.down_project {

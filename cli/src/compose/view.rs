@@ -130,7 +130,7 @@ impl Watch {
     /// Waits for the next snapshot.
     pub async fn next(&mut self) -> Result<View> {
         let next = self.0.try_next().await?;
-        next.ok_or_else(|| Error::NotConverged("the managers are not watched any more".into()))
+        next.ok_or_else(|| Error::NotConverged("the watch on the managers has ended".into()))
     }
 }
 
@@ -150,7 +150,7 @@ impl Watcher {
                     self.absence.end();
                     return View::try_from(state);
                 }
-                Ok(None) => Status::unavailable("the manager that was asked has ended"),
+                Ok(None) => Status::unavailable("the manager closed the watch stream"),
                 Err(status) => status,
             };
             self.states = None;

@@ -86,9 +86,9 @@ fn attachable(container: &Container) -> Result<()> {
             Err(Error::NotConverged(format!("cannot attach to {name}: it is paused; unpause it first")))
         }
         Some(ContainerPhase::Restarting) => {
-            Err(Error::NotConverged(format!("cannot attach to {name}: it is restarting; wait until it runs")))
+            Err(Error::NotConverged(format!("cannot attach to {name}: it is restarting; wait until it is running")))
         }
-        _ => Err(Error::NotConverged(format!("cannot attach to {name}: it does not run; start it first"))),
+        _ => Err(Error::NotConverged(format!("cannot attach to {name}: it is not running; start it first"))),
     }
 }
 
@@ -117,7 +117,7 @@ pub async fn join(client: &mut Client, start: AttachStart, options: stream::Opti
         End::Detached => Ok(None),
         End::OutputEnded => match exit.await {
             Ok(reply) => Ok(Some(reply?.into_inner().exit_code)),
-            Err(error) => Err(Error::NotConverged(format!("the wait for the container broke off: {error}"))),
+            Err(error) => Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
         },
     }
 }

@@ -219,7 +219,7 @@ impl CreateArgs {
             return Err(Error::Flag {
                 flag: "--restart",
                 value: "with --rm".into(),
-                reason: "a container that is removed when it ends cannot be restarted".into(),
+                reason: "a container that is removed automatically on exit cannot have a restart policy".into(),
             });
         }
         Ok(api::node::CreateContainerRequest {

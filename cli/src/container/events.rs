@@ -46,7 +46,7 @@ pub async fn events(host: &Host, args: EventsArgs) -> Result<()> {
     let request = request(args.since.as_deref(), args.until.as_deref(), &args.filter)?;
     let format = args.format.unwrap_or_default();
     if let Format::Columns(_) = format {
-        let reason = "events have no table: use json or a template".into();
+        let reason = "events have no table format: use json or a template".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
     if let Some(items) = cluster_events::follow(&client, request.clone()).await? {
@@ -93,7 +93,7 @@ async fn next(items: &mut mpsc::Receiver<Item>) -> Option<Event> {
     loop {
         match items.recv().await? {
             Item::Event(event) => return Some(event),
-            Item::Missing(place, error) => eprintln!("orca: warning: what happens on {place} is missing: {error}"),
+            Item::Missing(place, error) => eprintln!("orca: warning: events from {place} are missing: {error}"),
         }
     }
 }

@@ -134,6 +134,6 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     match stream::join(outputs, inputs, pipes, options).await? {
         End::Exited(0) | End::Detached => Ok(()),
         End::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
-        End::OutputEnded => Err(Error::NotConverged("the process went away without an exit code".into())),
+        End::OutputEnded => Err(Error::NotConverged("the exec stream ended without an exit code".into())),
     }
 }

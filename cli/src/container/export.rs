@@ -32,7 +32,7 @@ pub async fn export_to(client: &mut Client, container: String, output: Option<&P
     let Some(path) = output else {
         if terminal::stdout_is_terminal() {
             return Err(Error::Unsupported {
-                what: "writing a tar to a terminal".into(),
+                what: "writing a tar archive to a terminal".into(),
                 instead: "use --output FILE, or redirect standard output".into(),
             });
         }

@@ -81,7 +81,11 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
-    if first > last { Err(format!("{text:?}: the range is backwards")) } else { Ok(first..=last) }
+    if first > last {
+        Err(format!("invalid port range {text:?}: the start is greater than the end"))
+    } else {
+        Ok(first..=last)
+    }
 }
 
 /// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
@@ -170,7 +174,7 @@ pub fn env_file(text: &str) -> Result<Vec<String>, String> {
         }
         let key = line.split_once('=').map_or(line, |(key, _)| key);
         if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(format!("line {}: {key:?} is not a variable's name", index + 1));
+            return Err(format!("line {}: invalid variable name {key:?}", index + 1));
         }
         items.push(line.to_owned());
     }
@@ -272,7 +276,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
                 request.count = match text {
                     "all" => -1,
                     number => number.parse().ok().filter(|count| *count >= 0).ok_or_else(|| {
-                        format!("{number:?} is neither a number nor all; use device=ID for one by its name")
+                        format!("invalid GPU count {number:?}: expected a number or all; use device=ID to select a GPU by name")
                     })?,
                 };
                 counted = true;
@@ -290,7 +294,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
     }
     if !request.device_ids.is_empty() {
         if counted {
-            return Err("give a count or devices, not both".into());
+            return Err("specify either count or device, not both".into());
         }
         request.count = 0;
     }
@@ -311,7 +315,7 @@ fn comma_separated(text: &str) -> Result<Vec<String>, String> {
         }
     }
     fields.push(field);
-    if quoted { Err("a quote has no end".into()) } else { Ok(fields) }
+    if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
 }
 
 fn device(value: &str) -> Result<Device, String> {

@@ -70,7 +70,7 @@ fn swappiness(text: &str) -> Result<Swappiness, String> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(Swappiness(None)),
         Ok(number @ 0..=100) => Ok(Swappiness(u64::try_from(number).ok())),
-        _ => Err("expected 0 to 100, or -1 for the kernel's own".into()),
+        _ => Err("expected 0 to 100, or -1 for the kernel default".into()),
     }
 }
 

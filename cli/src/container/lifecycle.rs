@@ -146,7 +146,7 @@ pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
 async fn start_joined(host: &Host, args: &StartArgs) -> Result<()> {
     let [name] = &args.containers[..] else {
         return Err(Error::Unsupported {
-            what: "attaching to several containers at once".into(),
+            what: "attaching to multiple containers".into(),
             instead: "start them without --attach and --interactive, then `orca attach` to one".into(),
         });
     };
@@ -243,7 +243,7 @@ pub async fn wait(host: &Host, args: Names) -> Result<()> {
                 failures += 1;
                 eprintln!("orca: {}", Error::from(status));
             }
-            Err(error) => return Err(Error::NotConverged(format!("the wait broke off: {error}"))),
+            Err(error) => return Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
         }
     }
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
@@ -295,7 +295,7 @@ async fn intent(client: &mut Client, task: String, action: IntentAction, contain
         if tokio::time::Instant::now() > deadline {
             let waited = PATIENCE.as_secs();
             return Err(Error::NotConverged(format!(
-                "not done after {waited} s; see `orca inspect {}`",
+                "the container did not start within {waited} s; see `orca inspect {}`",
                 container.name
             )));
         }

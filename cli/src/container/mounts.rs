@@ -105,7 +105,7 @@ pub fn volumes_from(value: &str) -> Result<Mount, String> {
         None => (value, false),
         Some((container, "ro")) => (container, true),
         Some((container, "rw" | "z" | "Z")) => (container, false),
-        Some((_, other)) => return Err(format!("mode {other:?} is none of ro and rw")),
+        Some((_, other)) => return Err(format!("invalid mode {other:?}: expected ro or rw")),
     };
     if container.is_empty() {
         return Err("expected CONTAINER[:ro|rw]".into());
@@ -139,7 +139,11 @@ pub fn long(value: &str, working_directory: &Path) -> Result<Mount, String> {
             // A hint for Docker Desktop; on Linux every mount is consistent.
             "consistency" => match value {
                 "consistent" | "cached" | "delegated" | "default" => {}
-                _ => return Err(format!("consistency {value:?} is none of consistent, cached, delegated and default")),
+                _ => {
+                    return Err(format!(
+                        "invalid consistency {value:?}: expected consistent, cached, delegated or default"
+                    ));
+                }
             },
             "bind-nonrecursive" => {
                 let word = if flag(key, value, has_value)? { "disabled" } else { "enabled" };
@@ -187,12 +191,12 @@ impl Long {
         let source = match kind.as_str() {
             "bind" => bind_source(bind(working_directory, &source, false)?, &options)?,
             "volume" => volume_source(named(Some(source.as_str()).filter(|name| !name.is_empty()))?, &options)?,
-            "tmpfs" if !source.is_empty() => return Err("a tmpfs has no source".into()),
+            "tmpfs" if !source.is_empty() => return Err("source must not be set for type=tmpfs".into()),
             "tmpfs" => tmpfs_source(&options)?,
             "image" => image_source(source, &options),
-            "cluster" => return Err("cluster volumes need CSI plug-ins, and Orca has no plug-ins".into()),
+            "cluster" => return Err("cluster volumes require CSI plugins, which Orca does not support".into()),
             "npipe" => return Err("named pipes are for Windows containers".into()),
-            _ => return Err(format!("type {kind:?} is none of bind, volume, tmpfs and image")),
+            _ => return Err(format!("invalid mount type {kind:?}: expected bind, volume, tmpfs or image")),
         };
         Ok(Mount { target: checked_target(&target)?, read_only, source })
     }
@@ -203,7 +207,7 @@ fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<
         for (key, value) in options {
             match key.as_str() {
                 "bind-propagation" => {
-                    *how = Propagation::of_word(value).ok_or_else(|| format!("{value:?} is no mount propagation"))?;
+                    *how = Propagation::of_word(value).ok_or_else(|| format!("invalid mount propagation {value:?}"))?;
                 }
                 _ => *recursive = Recursive::parse(value)?,
             }
@@ -235,7 +239,7 @@ pub fn driver(name: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "volume driver {name:?} is a plug-in, and Orca has none: the driver local mounts every file system that the kernel has"
+        "volume driver {name:?} is a plugin, and Orca does not support plugins: use the local driver, which can mount any filesystem that the kernel supports"
     ))
 }
 

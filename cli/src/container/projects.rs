@@ -104,8 +104,8 @@ pub fn refuse(container: &Container) -> Option<Error> {
     let project = container.labels.get("com.docker.compose.project")?;
     let service = container.labels.get("com.docker.compose.service")?;
     Some(Error::Unsupported {
-        what: format!("removing this container of service {service} of project {project} alone"),
-        instead: "the service would make a new one; remove all containers of a project's service, or scale it down"
+        what: format!("removing only this container of service {service} in project {project}"),
+        instead: "the service would recreate it; remove all containers of the service, or scale the service down"
             .into(),
     })
 }
@@ -144,8 +144,12 @@ mod tests {
             });
             told.collect::<Vec<_>>().join(", ")
         };
-        assert_eq!(gone(&["w1", "d1"]), "db: d1", "another container of web stays");
-        assert_eq!(gone(&["w1", "w2", "r1"]), "web: w1 w2 s1", "with its step; what rolls is of the whole cluster");
-        assert_eq!(gone(&["s1"]), "", "a step goes with its service alone");
+        assert_eq!(gone(&["w1", "d1"]), "db: d1", "web has another container that is not selected");
+        assert_eq!(
+            gone(&["w1", "w2", "r1"]),
+            "web: w1 w2 s1",
+            "web includes its step; a service with rolling updates is cluster-wide and is skipped"
+        );
+        assert_eq!(gone(&["s1"]), "", "a step is removed only with its service");
     }
 }

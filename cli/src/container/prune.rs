@@ -87,7 +87,7 @@ pub async fn run(client: &mut Client, wanted: &Wanted) -> Result<u64> {
             removed.extend(gone.into_iter().map(|container| container.id));
         }
         // Without a manager, the CLI cannot determine which service containers will be restarted.
-        Err(error) => eprintln!("orca: containers of services stay: {error}"),
+        Err(error) => eprintln!("orca: skipping containers that belong to services: {error}"),
     }
     let own = containers.into_iter().filter(|container| container.task.is_none());
     for container in own.filter(|container| wanted.fits(container)) {

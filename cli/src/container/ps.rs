@@ -56,7 +56,7 @@ pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
     let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, select::KEYS)? };
     selection.check()?;
     if args.quiet && args.format.is_some() {
-        eprintln!("WARNING: --format is ignored, as --quiet is given too");
+        eprintln!("WARNING: --format is ignored because --quiet is also set");
     }
     let format = listing_format(args.format, args.quiet, |config| &config.ps_format)?;
     let mut client = Client::connect(host).await?;

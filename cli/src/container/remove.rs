@@ -45,7 +45,7 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
     }
     let gone = with_services(&mut client, found.iter().map(|(_, container)| container), &args).await;
     let gone = gone.unwrap_or_else(|error| {
-        failed("what is of Compose projects", error);
+        failed("containers of Compose projects", error);
         BTreeSet::new()
     });
     let (client, gone, args) = (&client, &gone, &args);

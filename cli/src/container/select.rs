@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(names(true, None, &["publish=8000-8100"]), ["new", "web", "old"]);
         assert_eq!(names(true, None, &["publish=80"]), [""; 0]);
         assert_eq!(names(true, None, &["expose=80/tcp"]).len(), 3);
-        assert_eq!(names(true, None, &["ancestor=old"]), ["web", "old"], "and what is built upon it");
+        assert_eq!(names(true, None, &["ancestor=old"]), ["web", "old"], "descendant images also match");
         assert_eq!(names(true, None, &["health=none"]).len(), 3);
         assert_eq!(names(true, None, &["is-task=true"]), [""; 0]);
     }

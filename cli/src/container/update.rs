@@ -28,7 +28,7 @@ pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
     let (limits, memory_reservation) = (args.limits.limits(), args.limits.memory_reservation);
     if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {
         return Err(Error::Unsupported {
-            what: "an update of nothing".into(),
+            what: "an update without changes".into(),
             instead: "you must provide one or more flags when using this command".into(),
         });
     }

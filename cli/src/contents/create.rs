@@ -62,7 +62,7 @@ fn variable_of(variable: &str) -> Result<Vec<u8>> {
     let value = std::env::var_os(variable).ok_or_else(|| Error::Flag {
         flag: "--environment",
         value: variable.to_owned(),
-        reason: "there is no such variable".into(),
+        reason: "the environment variable is not set".into(),
     })?;
     Ok(value.into_vec())
 }

@@ -136,7 +136,7 @@ fn find<'a>(kind: Kind, all: &'a [Content], name: &str) -> Result<&'a Content> {
         [content] => Ok(content),
         [] => Err(Error::NotFound { kind: kind.word(), name: name.to_owned() }),
         several => Err(Error::NotConverged(format!(
-            "{} {name} is ambiguous ({} are meant): give the id",
+            "{} {name} is ambiguous ({} matches found): use the full ID",
             kind.word(),
             several.len()
         ))),

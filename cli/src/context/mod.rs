@@ -159,7 +159,7 @@ pub async fn run(choice: &Choice, verb: ContextVerb) -> Result<()> {
             store.get(&args.name)?;
             store.set_current(&args.name)?;
             if let Some(variable) = resolve::overriding() {
-                eprintln!("orca: {variable} is set and goes before the context; unset it to use {}", args.name);
+                eprintln!("orca: {variable} is set and overrides the current context; unset it to use {}", args.name);
             }
             done(&args.name, "Current context is now")
         }
@@ -186,16 +186,19 @@ fn find(store: &Store, choice: &Choice, name: &str) -> Result<Context> {
 fn create(store: &Store, choice: &Choice, args: CreateArgs) -> Result<()> {
     let mut context = match (&args.from, endpoint_of(&args.docker)?) {
         (Some(_), Some(_)) => {
-            return Err(Error::Unsupported { what: "--from with --docker".into(), instead: "give one of them".into() });
+            return Err(Error::Unsupported {
+                what: "--from with --docker".into(),
+                instead: "specify only one of them".into(),
+            });
         }
         (None, Some((host, tls))) => Context { tls, ..Context::new(&args.name, &host) },
         (from, None) => {
             let from = from.clone().map_or_else(|| store.current().map(|current| choice.in_use(&current)), Ok)?;
             let context = find(store, choice, &from)?;
             if context.host.starts_with("tcp://") && context.tls.is_none() {
-                let instead = "give --docker host=tcp://HOST,ca=FILE,cert=FILE,key=FILE".into();
+                let instead = "specify --docker host=tcp://HOST,ca=FILE,cert=FILE,key=FILE".into();
                 return Err(Error::Unsupported {
-                    what: format!("a copy of {from:?} without its certificates"),
+                    what: format!("copying context {from:?} without its certificates"),
                     instead,
                 });
             }
@@ -240,7 +243,7 @@ fn endpoint_of(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
             Some(("skip-tls-verify", "false")) => {}
             Some(("skip-tls-verify", _)) => {
                 return Err(refuse(
-                    "a daemon whose certificate is not looked at could be anybody: give its CA with ca=",
+                    "skipping TLS verification would let any server impersonate the daemon: specify the daemon's CA with ca=",
                 ));
             }
             Some(("from", _)) => return Err(refuse("use --from CONTEXT")),
@@ -262,7 +265,7 @@ fn endpoint_of(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
             api::tls::Identity::from(tls.clone()).client()?;
             Ok(Some((host, Some(tls))))
         }
-        (true, _) => Err(refuse("tcp:// needs ca=FILE, cert=FILE and key=FILE: both sides show who they are")),
+        (true, _) => Err(refuse("tcp:// requires mutual TLS: specify ca=FILE, cert=FILE and key=FILE")),
     }
 }
 
@@ -319,8 +322,8 @@ fn remove(store: &Store, choice: &Choice, args: RemoveArgs) -> Result<()> {
     for name in &args.names {
         let result = match name == &in_use && !args.force {
             true => Err(Error::Unsupported {
-                what: format!("removing {name:?}, the context in use,"),
-                instead: "choose another with `orca context use`, or --force".into(),
+                what: format!("removing the current context {name:?}"),
+                instead: "switch to another context with `orca context use`, or use --force".into(),
             }),
             false => match store.remove(name) {
                 Err(Error::NotFound { .. }) if args.force => Ok(()),

@@ -117,14 +117,15 @@ pub fn resolve(choice: &Choice) -> Result<Host> {
     if let (Some(_), Some(_)) = (&choice.host, &choice.context) {
         return Err(Error::Unsupported {
             what: "--host together with --context".into(),
-            instead: "give one of them".into(),
+            instead: "specify only one of them".into(),
         });
     }
     let address = choice.host.as_ref().or(choice.environment_host.as_ref()).filter(|_| choice.context.is_none());
     if choice.tls.by_flag() && !address.is_some_and(|address| address.starts_with("tcp://")) {
         return Err(Error::Unsupported {
-            what: "certificates for a daemon that is not reached over tcp://".into(),
-            instead: "give -H tcp://HOST too, or make a context that has them: `orca context create --docker`".into(),
+            what: "using TLS flags without a tcp:// address".into(),
+            instead: "add -H tcp://HOST, or store the certificates in a context with `orca context create --docker`"
+                .into(),
         });
     }
     if let Some(address) = address {

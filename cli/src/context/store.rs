@@ -112,7 +112,7 @@ impl Store {
     /// Loads a context by name.
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT {
-            let description = "This machine's own daemon".into();
+            let description = "The local daemon".into();
             return Ok(Context { description, ..Context::new(DEFAULT, DEFAULT_HOST) });
         }
         check(name)?;
@@ -137,7 +137,7 @@ impl Store {
     pub fn add(&self, context: &Context) -> Result<()> {
         check(&context.name)?;
         if self.place(&context.name).exists() {
-            return Err(Error::Several(format!("a context {:?} exists already: update or remove it", context.name)));
+            return Err(Error::Several(format!("context {:?} already exists: update or remove it", context.name)));
         }
         write(&self.place(&context.name), context)
     }
@@ -166,9 +166,9 @@ impl Store {
 /// Validates a context name by Docker's rule, which also makes it safe to use as a file name.
 pub fn check(name: &str) -> Result<()> {
     let refuse =
-        |reason: &str| Err(Error::Flag { flag: "the context's name", value: name.into(), reason: reason.into() });
+        |reason: &str| Err(Error::Flag { flag: "the context name", value: name.into(), reason: reason.into() });
     if name == DEFAULT {
-        return refuse("\"default\" is reserved, and always there");
+        return refuse("\"default\" is a reserved context name");
     }
     let fine = name.len() >= 2
         && name.len() <= 128
@@ -225,16 +225,16 @@ mod tests {
         assert_eq!(store.current().unwrap(), DEFAULT);
         let far = Context::new("far", "ssh://far");
         store.add(&far).unwrap();
-        assert!(store.add(&far).is_err(), "it is there");
+        assert!(store.add(&far).is_err(), "a duplicate name is rejected");
         assert_eq!(store.get("far").unwrap(), far);
         let file = dir.path().join("config.json");
         std::fs::write(&file, r#"{"auths": {"r.example": {"auth": "YTpi"}}}"#).unwrap();
         store.set_current("far").unwrap();
         assert_eq!(store.current().unwrap(), "far");
-        assert!(std::fs::read_to_string(&file).unwrap().contains("YTpi"), "logins stay");
+        assert!(std::fs::read_to_string(&file).unwrap().contains("YTpi"), "credentials are preserved");
         assert_eq!(store.names(), ["default", "far"]);
         store.remove("far").unwrap();
-        assert_eq!(store.current().unwrap(), DEFAULT, "what is gone is not in use");
+        assert_eq!(store.current().unwrap(), DEFAULT, "removing the current context selects the default");
         for bad in ["", "a", "../x", "a/b", ".hidden", "default", &"a".repeat(200)] {
             assert!(check(bad).is_err(), "{bad}");
         }

@@ -18,8 +18,8 @@ pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
     if path == Path::new("-") {
         if crate::terminal::stdout_is_terminal() {
             return Err(Error::Unsupported {
-                what: "a context on a terminal".into(),
-                instead: "it may have a key: name a file, or lead it into a pipe".into(),
+                what: "exporting a context to a terminal".into(),
+                instead: "the archive may contain a private key; specify a file or redirect standard output".into(),
             });
         }
         return std::io::stdout().write_all(&bytes).map_err(error);
@@ -66,18 +66,19 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
     let refuse =
         |reason: &str| Error::Flag { flag: "the file", value: file.display().to_string(), reason: reason.into() };
     let Packed { meta, tls } = unpack(&bytes).map_err(error)?;
-    let meta = meta.ok_or_else(|| refuse("it has no meta.json: export makes such files"))?;
+    let meta =
+        meta.ok_or_else(|| refuse("the archive has no meta.json: expected a file created by `orca context export`"))?;
     let text = |path: &str| meta.pointer(path).and_then(Json::as_str).unwrap_or_default().to_owned();
     let host = text("/Endpoints/docker/Host");
     let is_tcp = matches!(api::client::Endpoint::parse(&host)?, api::client::Endpoint::Tcp { .. });
     let tls = match tls {
         [Some(ca), Some(cert), Some(key)] => Some(Tls { ca, cert, key }),
         [None, None, None] => None,
-        _ => return Err(refuse("of ca.pem, cert.pem and key.pem it has only some")),
+        _ => return Err(refuse("the archive must contain all of ca.pem, cert.pem and key.pem, or none")),
     };
     match &tls {
-        None if is_tcp => return Err(refuse("its address is tcp:// and it has no certificates")),
-        Some(_) if !is_tcp => return Err(refuse("it has certificates, which are for tcp:// only")),
+        None if is_tcp => return Err(refuse("the context has a tcp:// address but no certificates")),
+        Some(_) if !is_tcp => return Err(refuse("the archive has certificates, which are for tcp:// only")),
         Some(tls) => drop(api::tls::Identity::from(tls.clone()).client()?),
         None => {}
     }
@@ -105,7 +106,7 @@ fn unpack(bytes: &[u8]) -> std::io::Result<Packed> {
         } else if let Some(name) = path.strip_prefix(TLS_DIR).filter(|name| !name.is_empty()) {
             let index = TLS_FILES.iter().position(|own| *own == name);
             let index =
-                index.ok_or_else(|| std::io::Error::other(format!("{path} is not one of a context's files")))?;
+                index.ok_or_else(|| std::io::Error::other(format!("unexpected file {path} in the context archive")))?;
             let mut text = String::new();
             entry.take(FILE_MAX).read_to_string(&mut text)?;
             packed.tls[index] = Some(text);
@@ -132,7 +133,7 @@ mod tests {
         std::fs::write(&path, pack(&tcp).unwrap()).unwrap();
         assert_eq!(import("near", &path).unwrap(), Context { name: "near".into(), ..tcp.clone() });
         std::fs::write(&path, pack(&Context { tls: Some(no_key), ..tcp.clone() }).unwrap()).unwrap();
-        assert!(import("near", &path).is_err(), "a key that is none");
+        assert!(import("near", &path).is_err(), "invalid private key");
         std::fs::write(&path, pack(&Context { tls: None, ..tcp }).unwrap()).unwrap();
         assert!(import("near", &path).is_err(), "tcp without certificates");
         std::fs::write(&path, [0; 4096]).unwrap();

@@ -19,7 +19,7 @@ pub async fn start() -> Result<()> {
     let log = PathBuf::from(LOG);
     let failed = |reason: String| Error::DaemonStart { reason, log: log.clone() };
     if !rustix::process::geteuid().is_root() {
-        return Err(failed("no daemon runs, and starting one needs root; try sudo".into()));
+        return Err(failed("no daemon is running, and starting one requires root; try sudo".into()));
     }
     let file = image::permissions::open_private_log(&log);
     let file = file.map_err(|source| Error::File { action: "open", path: log.clone(), source })?;
@@ -40,7 +40,7 @@ pub async fn start() -> Result<()> {
         });
     }
     let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
-    eprintln!("orca: no daemon runs; starting one in the background (log: {LOG})");
+    eprintln!("orca: no daemon is running; starting one in the background (log: {LOG})");
     let host = Host {
         address: DEFAULT_HOST.into(),
         explicit: true,
@@ -54,10 +54,10 @@ pub async fn start() -> Result<()> {
             return Ok(());
         }
         if let Ok(Some(status)) = child.try_wait() {
-            return Err(failed(format!("it ended with {status}")));
+            return Err(failed(format!("it exited with {status}")));
         }
         if tokio::time::Instant::now() > deadline {
-            return Err(failed(format!("it did not answer within {} s", PATIENCE.as_secs())));
+            return Err(failed(format!("it did not respond within {} s", PATIENCE.as_secs())));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -81,11 +81,11 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
         let status = Command::new("systemctl").args(arguments).status();
         let status = status.map_err(|source| Error::File { action: "run", path: "systemctl".into(), source })?;
         if !status.success() {
-            let reason = format!("`systemctl {}` ended with {status}; see `journalctl -u orca`", arguments.join(" "));
+            let reason = format!("`systemctl {}` failed with {status}; see `journalctl -u orca`", arguments.join(" "));
             return Err(Error::Start { action: "be installed", reason });
         }
     }
-    eprintln!("orca.service is installed and runs");
+    eprintln!("orca.service is installed and running");
     Ok(())
 }
 

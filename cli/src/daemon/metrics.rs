@@ -66,10 +66,10 @@ impl Metrics {
         let listener = TcpListener::bind(address).await.map_err(|error| Error::Start {
             action: "listen",
             reason: format!(
-                "{address}: {error}; choose another address or port with --metrics-addr, or stop who has it"
+                "{address}: {error}; choose another address or port with --metrics-addr, or stop the process that is using it"
             ),
         })?;
-        tracing::info!(%address, "metrics are at /metrics");
+        tracing::info!(%address, "serving metrics at /metrics");
         tokio::spawn(Admission::new("metrics").serve(listener, move |socket| self.clone().serve_connection(socket)));
         Ok(())
     }
@@ -104,7 +104,7 @@ impl Metrics {
         }
         let started = Instant::now();
         let mut metrics = vec![
-            Metric::gauge("orca_build_info", "The program; always 1.")
+            Metric::gauge("orca_build_info", "Version of the Orca binary; always 1.")
                 .of_each("version", [(env!("CARGO_PKG_VERSION").to_owned(), 1_u32)]),
             Metric::gauge("orca_session_connected", "Whether the node has a session with a manager.")
                 .of(self.cluster.has_session()),
@@ -151,15 +151,16 @@ fn of_process() -> Vec<Metric> {
     }
     if let Some(pages) = field(24) {
         let bytes = pages.saturating_mul(rustix::param::page_size() as u64);
-        metrics.push(Metric::gauge("process_resident_memory_bytes", "Memory of the daemon.").of(bytes));
+        metrics
+            .push(Metric::gauge("process_resident_memory_bytes", "Resident memory of the daemon in bytes.").of(bytes));
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         // Reading the directory opens one descriptor itself.
         let open = open.count().saturating_sub(1);
-        metrics.push(Metric::gauge("process_open_fds", "Descriptors that the daemon has open.").of(open));
+        metrics.push(Metric::gauge("process_open_fds", "Number of open file descriptors.").of(open));
     }
     if let Some(most) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-        metrics.push(Metric::gauge("process_max_fds", "Descriptors that it may have open.").of(most));
+        metrics.push(Metric::gauge("process_max_fds", "Maximum number of open file descriptors.").of(most));
     }
     metrics
 }

@@ -130,7 +130,7 @@ fn generic(text: &str) -> Result<(String, u64), String> {
     let (kind, count) = text.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
         Ok(count) if !kind.is_empty() => Ok((kind.to_owned(), count)),
-        _ => Err(format!("{count:?} is not a number: nodes say how many of a kind they have, not which")),
+        _ => Err(format!("{count:?} is not a number: only counted resources are supported, not named ones")),
     }
 }
 
@@ -139,10 +139,10 @@ fn runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
     let path = PathBuf::from(path);
     if name.is_empty() || name == agent::bundle::BUILT_IN_RUNTIME {
-        return Err(format!("{name:?} is the name of the runtime that is built in: choose another"));
+        return Err(format!("{name:?} is reserved for the built-in runtime: choose another name"));
     }
     if !path.is_absolute() || !path.is_file() {
-        return Err(format!("{} is not the absolute path of a program", path.display()));
+        return Err(format!("{} is not an absolute path to an executable", path.display()));
     }
     Ok((name.to_owned(), path))
 }
@@ -178,7 +178,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         return install::install(&args.data_dir, &args.run_dir, &default, &words, install);
     }
     if !rustix::process::geteuid().is_root() {
-        return Err(Error::Start { action: "run", reason: "it needs root; try sudo".into() });
+        return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
     // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
     // root directory of a container would be closed to its non-root users.

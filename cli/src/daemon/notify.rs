@@ -12,6 +12,6 @@ pub fn ready() {
     };
     let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address));
     if let Err(error) = sent {
-        tracing::warn!(%error, "systemd was not told that the daemon is ready");
+        tracing::warn!(%error, "failed to notify systemd that the daemon is ready");
     }
 }

@@ -51,8 +51,7 @@ impl RemoteArgs {
         let Some(first) = self.listen.first() else { return Ok(None) };
         if !self.tlsverify {
             let reason =
-                "whoever reaches the port would be root on this machine: give --tlsverify, --tlscacert, --tlscert \
-                and --tlskey; there is no listening without"
+                "anyone who can reach the port would have root access to this machine: specify --tlsverify, --tlscacert, --tlscert and --tlskey; listening without TLS is not supported"
                     .into();
             return Err(Error::Flag { flag: "--host", value: first.clone(), reason });
         }
@@ -80,7 +79,7 @@ fn address(text: &str) -> Result<SocketAddr> {
     let refused = |reason: &str| Error::Flag { flag: "--host", value: text.into(), reason: reason.into() };
     let place = match text.split_once("://") {
         Some(("tcp", place)) => place,
-        Some(("unix", _)) => return Err(refused("the daemon's own socket is orca.sock in --run-dir")),
+        Some(("unix", _)) => return Err(refused("the daemon's Unix socket is always orca.sock in --run-dir")),
         _ => return Err(refused("expected tcp://ADDRESS[:TLS_PORT]")),
     };
     let place = place.trim_end_matches('/');
@@ -100,7 +99,9 @@ impl Remote {
         for address in self.addresses {
             let listener = TcpListener::bind(address).await.map_err(|error| Error::Start {
                 action: "listen",
-                reason: format!("tcp://{address}: {error}; choose another port with -H, or stop who has it"),
+                reason: format!(
+                    "tcp://{address}: {error}; choose another port with -H, or stop the process that is using it"
+                ),
             })?;
             listeners.push(listener);
         }
@@ -118,7 +119,7 @@ impl Bound {
     /// Starts accepting connections. The stream yields only authenticated clients.
     pub fn accept(self) -> impl Stream<Item = io::Result<Client>> {
         for listener in &self.listeners {
-            tracing::info!(address = ?listener.local_addr().ok(), "listening for commands of other machines");
+            tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
         }
         let (_, config) = watch::channel(self.config);
         // The handshake fails unless the client presents a certificate from the CA.

@@ -123,7 +123,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
         // A full disk must not prevent the node from running its existing containers.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::provide(&images, &program)).await {
-            tracing::error!(%error, "the built-in image is missing");
+            tracing::error!(%error, "failed to import the built-in demo image");
         }
     }
 
@@ -165,10 +165,10 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     notify::ready();
     let mut successor = None;
     tokio::select! {
-        () = end.wait() => tracing::info!("ending; containers go on"),
+        () = end.wait() => tracing::info!("shutting down; containers keep running"),
         () = reset.notified() => {
             agent.clean_up();
-            tracing::info!("ending after a reset");
+            tracing::info!("shutting down after a reset");
         }
         Some(next) = successors.recv() => successor = Some(Successor { next, program }),
         result = &mut api => return Err(broken(result)),
@@ -177,7 +177,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
     // shutdown.
     if let Err(error) = agent.shutdown().await {
-        tracing::error!(%error, "the agent's records may be behind; containers are found again all the same");
+        tracing::error!(%error, "the agent failed to save its latest state; containers will still be adopted on the next start");
     }
     cluster.shutdown().await;
     drop(stop);
@@ -188,7 +188,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
 
 /// Returns the path that this binary was started from. The file at that path may have been replaced since.
 fn own_program() -> Result<PathBuf> {
-    let program = std::env::current_exe().map_err(failed("find its own program"))?;
+    let program = std::env::current_exe().map_err(failed("find its own executable"))?;
     let name = program.as_os_str().to_string_lossy();
     // The kernel appends this suffix to the path of a file that was replaced (proc(5)).
     Ok(name.strip_suffix(" (deleted)").map_or_else(|| program.clone(), PathBuf::from))
@@ -212,7 +212,7 @@ async fn start_agent(
     (users, cdi, registries): (Option<UsersConfig>, Option<Vec<PathBuf>>, Settings),
     (labels, generic): (BTreeMap<String, String>, BTreeMap<String, u64>),
 ) -> Result<Agent> {
-    let sealed = SealedBinary::of_current().map_err(failed("copy its program into memory"))?;
+    let sealed = SealedBinary::of_current().map_err(failed("copy its executable into memory"))?;
     let config = AgentConfig {
         data_dir: data_dir.into(),
         run_dir: run_dir.into(),
@@ -220,7 +220,7 @@ async fn start_agent(
         session: ends.status,
         unpacker: Unpacker::Child(program.into()),
         programs: Arc::new(OwnPrograms::new(sealed)),
-        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("read the subnet of its own network"))?,
+        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
         logging,
         runtimes,
         users,
@@ -245,7 +245,7 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
 
 fn broken(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Error {
     let reason = match result {
-        Ok(Ok(())) => "the server ended".to_owned(),
+        Ok(Ok(())) => "the server exited".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
@@ -256,7 +256,7 @@ fn broken(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinE
 /// permissions.
 fn make_run_dir(path: &Path) -> Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(path).map_err(|source| Error::File {
-        action: "make",
+        action: "create",
         path: path.into(),
         source,
     })

@@ -22,7 +22,7 @@ pub enum Access {
 
 /// Creates a listening socket at `path` with the given access permissions.
 pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
-    let error = |source| Error::File { action: "listen at", path: path.into(), source };
+    let error = |source| Error::File { action: "listen on", path: path.into(), source };
     let draft = path.with_extension("new");
     let _ = std::fs::remove_file(&draft);
     let listener = UnixListener::bind(&draft).map_err(error)?;

@@ -16,7 +16,10 @@ struct Counter {
 impl Counter {
     fn open(file: &Path) -> Result<Self> {
         let count = match std::fs::read_to_string(file) {
-            Ok(text) => text.trim().parse().map_err(|_| Error::other(format!("{} holds no number", file.display())))?,
+            Ok(text) => text
+                .trim()
+                .parse()
+                .map_err(|_| Error::other(format!("{} does not contain a number", file.display())))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
             Err(error) => return Err(error),
         };
@@ -45,7 +48,7 @@ pub fn serve(address: SocketAddr, file: &Path) -> Result<()> {
         "/health" => Response::text("ok\n".into()),
         "/" => match counter.next() {
             Ok(count) => Response::text(format!("{count}\n")),
-            Err(error) => Response { status: 503, ..Response::text(format!("cannot keep the count: {error}\n")) },
+            Err(error) => Response { status: 503, ..Response::text(format!("cannot save the count: {error}\n")) },
         },
         _ => Response::not_found(),
     })

@@ -119,7 +119,7 @@ pub fn get(url: &str) -> Result<(u16, String)> {
     write!(connection, "GET /{path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
     connection.take(SIZE_MAX).read_to_end(&mut answer)?;
-    parse_response(&String::from_utf8_lossy(&answer)).ok_or_else(|| invalid("malformed answer"))
+    parse_response(&String::from_utf8_lossy(&answer)).ok_or_else(|| invalid("malformed response"))
 }
 
 fn parse_response(text: &str) -> Option<(u16, String)> {

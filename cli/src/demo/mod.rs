@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Debug, Parser)]
-#[command(name = "orca demo", about = "Small programs to try Orca with", disable_help_subcommand = true)]
+#[command(name = "orca demo", about = "Small programs for trying out Orca", disable_help_subcommand = true)]
 struct Demo {
     #[command(subcommand)]
     mode: Mode,

@@ -11,6 +11,6 @@ pub fn probe(url: &str) -> Result<()> {
             print!("{body}");
             Ok(())
         }
-        (status, body) => Err(Error::other(format!("{url} answers {status}: {body}"))),
+        (status, body) => Err(Error::other(format!("{url} returned status {status}: {body}"))),
     }
 }

@@ -17,7 +17,7 @@ fn facts(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)
     if let Some(url) = counter {
         let visits = match http::get(url) {
             Ok((200, body)) => body.trim().to_owned(),
-            Ok((status, _)) => format!("{url} answers {status}"),
+            Ok((status, _)) => format!("{url} returned status {status}"),
             Err(error) => error.to_string(),
         };
         facts.push(("visits", visits));
@@ -45,10 +45,7 @@ fn html(facts: &[(&str, String)]) -> Response {
     let row = |(name, value): &(&str, String)| format!("<tr><th>{name}</th><td>{}</td></tr>", escape(value));
     let rows: String = facts.iter().map(row).collect();
     let body = format!(
-        "<!doctype html><html lang=en><meta charset=utf-8><title>Orca</title>\
-         <style>body{{font:16px/1.6 system-ui;max-width:32rem;margin:4rem auto;color:#123}}\
-         th{{text-align:left;padding-right:2rem;font-weight:600}}</style>\
-         <h1>Orca runs.</h1><table>{rows}</table><p>Reload to meet another task.</p></html>\n"
+        "<!doctype html><html lang=en><meta charset=utf-8><title>Orca</title><style>body{{font:16px/1.6 system-ui;max-width:32rem;margin:4rem auto;color:#123}}th{{text-align:left;padding-right:2rem;font-weight:600}}</style><h1>Orca is running.</h1><table>{rows}</table><p>Reload to reach another task.</p></html>\n"
     );
     Response { content_type: "text/html; charset=utf-8", ..Response::text(body) }
 }

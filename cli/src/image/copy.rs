@@ -61,8 +61,8 @@ pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
     let (from, to) = (Location::parse(&args.source)?, Location::parse(&args.target)?);
     if to.has_one_platform() && args.all {
         return Err(Error::Unsupported {
-            what: format!("--all to {}", args.target),
-            instead: "an image there is of one platform: name it with --platform".into(),
+            what: format!("--all with the target {}", args.target),
+            instead: "this target stores only one platform; select it with --platform".into(),
         });
     }
     let wanted = args.platform.as_deref().map(str::parse::<Platform>).transpose().map_err(failed)?;
@@ -98,7 +98,7 @@ fn failed(error: ::image::Error) -> Error {
 
 /// Runs blocking disk I/O on the blocking thread pool.
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Registry("the copy was cut off".into()))?
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Registry("the copy was interrupted".into()))?
 }
 
 async fn source(host: &Host, from: &Location) -> Result<End> {
@@ -108,7 +108,7 @@ async fn source(host: &Host, from: &Location) -> Result<End> {
             let (mut client, image) = on_node(Client::connect(host).await?, from).await?;
             let found = client.node.inspect_image(InspectImageRequest { image: image.clone() }).await?.into_inner();
             let digest: Digest = found.digest.parse().map_err(|_| Error::Unsupported {
-                what: "a copy from a node of an older release".into(),
+                what: "copying from a node that runs an older release".into(),
                 instead: "upgrade its daemon".into(),
             })?;
             // An untagged image is requested by its digest alone.
@@ -164,7 +164,7 @@ async fn target(host: &Host, to: &Location) -> Result<End> {
             let (client, image) = on_node(Client::connect_or_start(host).await?, to).await?;
             let name: Reference = image.parse().map_err(failed)?;
             if name.digest().is_some() {
-                return Err(Error::Registry(format!("{image} names a digest: a tag is needed here")));
+                return Err(Error::Registry(format!("{image} has a digest, but a tag is required here")));
             }
             return Ok(End::Node(way(&client), name.with_default_tag()));
         }

@@ -64,7 +64,7 @@ fn check(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
         return Ok(());
     }
     let has = format!("{}/{}", part("Os"), part("Architecture"));
-    Err(Error::NotFound { kind: "image", name: format!("{name} of platform {wanted} (it is of {has})") })
+    Err(Error::NotFound { kind: "image", name: format!("{name} for platform {wanted} (its platform is {has})") })
 }
 
 /// Looks up an image by name or ID and returns its Docker inspect object.

@@ -55,7 +55,7 @@ impl Location {
             "docker-archive" => {
                 let name = name.map(str::parse::<Reference>).transpose().map_err(invalid)?;
                 if name.as_ref().is_some_and(|name| name.digest().is_some()) {
-                    return Err(Error::Registry(format!("{text} names a digest: a tag is needed here")));
+                    return Err(Error::Registry(format!("{text} has a digest, but a tag is required here")));
                 }
                 Ok(Self::Archive { path: file()?, label: name.map(Label::Name), docker: true })
             }
@@ -66,11 +66,11 @@ impl Location {
                 Some((node, image)) if !node.is_empty() && !image.is_empty() => {
                     Ok(Self::Node { node: Some(node.to_owned()), image: image.to_owned() })
                 }
-                _ => Err(Error::Registry(format!("{text} lacks something: expected node:NODE/IMAGE"))),
+                _ => Err(Error::Registry(format!("invalid location {text}: expected node:NODE/IMAGE"))),
             },
             "dir" | "containers-storage" | "ostree" | "sif" | "tarball" => Err(Error::Unsupported {
                 what: format!("{kind}:"),
-                instead: "images are in registries, docker-daemon:, node:, oci:, oci-archive: and docker-archive:"
+                instead: "use a registry reference, docker-daemon:, node:, oci:, oci-archive: or docker-archive:"
                     .into(),
             }),
             _ => {

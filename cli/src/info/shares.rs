@@ -71,6 +71,6 @@ mod tests {
         let layers = Layers::of(&images);
         assert_eq!((layers.size(), layers.idle()), (125, 15));
         let shared: Vec<u64> = images.iter().map(|image| layers.shared(image)).collect();
-        assert_eq!(shared, [100, 100, 0], "the same bytes on other layers are another layer");
+        assert_eq!(shared, [100, 100, 0], "the same content on different parents is a different layer");
     }
 }

@@ -40,7 +40,8 @@ pub async fn describe(client: &mut Client) -> Result<Json> {
         return Ok(object);
     }
     // Without a leader the request cannot be served, but the node's local information is still useful.
-    let silent = "the managers have no leader: more than half of them must run and reach each other";
+    let silent =
+        "the cluster has no leader: more than half of the managers must be running and able to reach each other";
     let asked = tokio::time::timeout(PATIENCE, client.control.get_cluster(GetClusterRequest {})).await;
     match asked.unwrap_or_else(|_| Err(Status::unavailable(silent))) {
         Ok(reply) => {
@@ -67,7 +68,7 @@ pub fn lines(swarm: &Json, line: &mut impl FnMut(&str, String)) {
         return;
     }
     if swarm["LocalNodeState"] == "locked" {
-        line("  Opens With: ", "orca swarm unlock".into());
+        line("  Unlock With: ", "orca swarm unlock".into());
     }
     line("  NodeID: ", text("NodeID"));
     if swarm["Error"] != "" {

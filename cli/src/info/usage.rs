@@ -66,7 +66,7 @@ pub async fn usage(host: &Host, args: UsageArgs) -> Result<()> {
         (true, Format::Columns(text)) => Err(Error::Flag {
             flag: "--format",
             value: format!("table {text}"),
-            reason: "-v has several tables: use json, or a template".into(),
+            reason: "-v prints multiple tables: use json or a template without \"table\"".into(),
         }),
     }
 }

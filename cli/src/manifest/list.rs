@@ -78,7 +78,10 @@ impl List {
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let list: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if list.version > VERSION {
-            return Err(format!("it is of version {}, and this program knows {VERSION}", list.version));
+            return Err(format!(
+                "unsupported format version {}: this binary supports up to version {VERSION}",
+                list.version
+            ));
         }
         Ok(list)
     }

@@ -271,7 +271,8 @@ async fn push(host: &Host, args: PushArgs) -> Result<()> {
     let to = place(&args.list)?;
     let list = begun(&to.reference)?;
     if let Some(silent) = list.incomplete() {
-        let reason = format!("{silent} does not say what it runs on: use `orca manifest annotate --os --arch`");
+        let reason =
+            format!("manifest {silent} has no OS or architecture: set them with `orca manifest annotate --os --arch`");
         return Err(Error::NotConverged(reason));
     }
     for entry in &list.entries {

@@ -17,7 +17,7 @@ const FILE_MAX: u64 = 4 << 20;
 fn directory() -> Result<PathBuf> {
     let dir = docker_config::directory().map(|dir| dir.join("orca-manifests"));
     dir.ok_or_else(|| {
-        Error::Registry("none of --config, DOCKER_CONFIG and HOME says where lists of manifests are kept".into())
+        Error::Registry("cannot locate the directory for manifest lists: set --config, DOCKER_CONFIG or HOME".into())
     })
 }
 

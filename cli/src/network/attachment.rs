@@ -33,7 +33,7 @@ pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, Strin
         [one] if one.starts_with("container:") => {
             let name = one.trim_start_matches("container:");
             if name.is_empty() {
-                return Err("it names no container: expected container:NAME".into());
+                return Err("missing container name: expected container:NAME".into());
             }
             return alone(NetworkMode::Container(name.into()), &first);
         }
@@ -42,14 +42,14 @@ pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, Strin
     }
     let mut parsed = values.iter().map(|value| attachment(value)).collect::<Result<Vec<_>, _>>()?;
     if let Some(spec) = parsed.iter().find(|spec| ["none", "host"].contains(&spec.network.as_str())) {
-        return Err(format!("{} stands alone", spec.network));
+        return Err(format!("network {} cannot be combined with other networks", spec.network));
     }
     if let Some(spec) = parsed.first_mut() {
         merge(spec, first)?;
     }
     for (index, spec) in parsed.iter().enumerate() {
         if parsed.iter().take(index).any(|other| other.network == spec.network) {
-            return Err(format!("network {} is named twice", spec.network));
+            return Err(format!("network {} is specified twice", spec.network));
         }
     }
     // The sort is stable, so networks of equal priority keep their command-line order.
@@ -61,7 +61,7 @@ fn alone(mode: NetworkMode, first: &First) -> Result<NetworkMode, String> {
     if *first == First::default() {
         return Ok(mode);
     }
-    Err("addresses, aliases and links need a network of one's own, not none, host or another container's".into())
+    Err("addresses, aliases and links cannot be used with network mode none, host or container:NAME".into())
 }
 
 fn merge(spec: &mut AttachmentSpec, first: First) -> Result<(), String> {
@@ -89,7 +89,7 @@ pub fn links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
             return Err(format!("{text:?}: expected CONTAINER[:ALIAS]"));
         }
         if links.insert(alias.to_owned(), name.to_owned()).is_some() {
-            return Err(format!("{alias} is linked twice"));
+            return Err(format!("link alias {alias} is specified twice"));
         }
     }
     Ok(links)
@@ -98,7 +98,7 @@ pub fn links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
 fn one<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), String> {
     match (slot.is_some(), value) {
         (_, None) => Ok(()),
-        (true, Some(_)) => Err(format!("{key} is given twice for one network")),
+        (true, Some(_)) => Err(format!("{key} is specified twice for the same network")),
         (false, value) => {
             *slot = value;
             Ok(())
@@ -108,7 +108,7 @@ fn one<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), Strin
 
 fn attachment(value: &str) -> Result<AttachmentSpec, String> {
     if let Some(other) = value.strip_prefix("container:") {
-        return Err(format!("the network of container {other} stands alone"));
+        return Err(format!("network mode container:{other} cannot be combined with other networks"));
     }
     let named = |network: &str| AttachmentSpec {
         network: if network == "default" { "bridge".into() } else { network.into() },
@@ -144,12 +144,12 @@ fn attachment(value: &str) -> Result<AttachmentSpec, String> {
             }
             _ => {
                 let known = "name, alias, ip, ip6, link-local-ip, mac-address, driver-opt, gw-priority";
-                return Err(format!("{key:?} is none of {known}"));
+                return Err(format!("unknown option {key:?}: expected one of {known}"));
             }
         }
     }
     if spec.network.is_empty() {
-        return Err("it names no network: expected name=NETWORK".into());
+        return Err("missing network name: expected name=NETWORK".into());
     }
     let options = driver_options(&options)?;
     (spec.interface_name, spec.sysctls) = (options.interface_name, options.sysctls);
@@ -220,26 +220,26 @@ mod tests {
             assert!(all(&["front"], First { links, ..First::default() }).unwrap_err().contains(words));
         }
         let first = First { links: vec!["db".into()], ..First::default() };
-        assert!(all(&["host"], first).unwrap_err().contains("need a network"));
+        assert!(all(&["host"], first).unwrap_err().contains("cannot be used with network mode"));
     }
 
     #[test]
     fn what_makes_no_sense_is_refused_in_words() {
         let ip = || First { ip: Some(Ipv4Addr::new(10, 7, 0, 9)), ..First::default() };
         for (values, first, words) in [
-            (&["a", "host"][..], First::default(), "stands alone"),
+            (&["a", "host"][..], First::default(), "cannot be combined"),
             (&["a", "a"], First::default(), "twice"),
-            (&["host"], ip(), "need a network"),
-            (&["container:web"], ip(), "need a network"),
-            (&["container:"], First::default(), "names no container"),
-            (&["name=a,ip=10.7.0.9"], ip(), "ip is given twice"),
-            (&["ip=10.7.0.9"], First::default(), "names no network"),
+            (&["host"], ip(), "cannot be used with network mode"),
+            (&["container:web"], ip(), "cannot be used with network mode"),
+            (&["container:"], First::default(), "missing container name"),
+            (&["name=a,ip=10.7.0.9"], ip(), "ip is specified twice"),
+            (&["ip=10.7.0.9"], First::default(), "missing network name"),
             (&["name=a,colour=red"], First::default(), "colour"),
             (&["name=a,ip=::1"], First::default(), "not an IPv4"),
             (&["name=a,driver-opt=x=y"], First::default(), "x=y"),
             (&["name=a,link-local-ip=10.0.0.1"], First::default(), "not link-local"),
-            (&["name=a,mac-address=ff:ff:ff:ff:ff:ff"], First::default(), "link address"),
-            (&["a", "container:web"], First::default(), "stands alone"),
+            (&["name=a,mac-address=ff:ff:ff:ff:ff:ff"], First::default(), "invalid MAC address"),
+            (&["a", "container:web"], First::default(), "cannot be combined"),
         ] {
             let error = all(values, first).unwrap_err();
             assert!(error.contains(words), "{values:?}: {error}");

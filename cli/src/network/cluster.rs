@@ -22,7 +22,7 @@ const LOOKS: (u32, Duration) = (100, Duration::from_millis(50));
 /// only prints a warning, so that local networks can still be listed.
 pub async fn known(client: &mut Client) -> Vec<Network> {
     ask(client).await.unwrap_or_else(|error| {
-        eprintln!("WARNING: networks of the cluster may be missing: {error}");
+        eprintln!("WARNING: failed to list cluster networks, so some may be missing: {error}");
         Vec::new()
     })
 }

@@ -67,7 +67,7 @@ impl Known {
             let finding = Finding {
                 hop: "mesh".into(),
                 of: known_as(other),
-                what: format!("both say that they are at {at}"),
+                what: format!("both nodes advertise the address {at}"),
                 advice: node::TWINS.into(),
             };
             Some((known_as(node), finding))
@@ -86,9 +86,9 @@ impl Known {
             is_behind.then(|| Finding {
                 hop: "endpoint".into(),
                 of: service.spec.name.clone(),
-                what: "it does not lead clients to the tasks of this service that serve now".into(),
+                what: "the node does not route traffic to the tasks that currently serve this service".into(),
                 advice:
-                    "see in its daemon's log whether it has a session with a manager: with one it catches up at once"
+                    "check the node's daemon log for a session with a manager: the node catches up as soon as it has one"
                         .into(),
             })
         };
@@ -140,15 +140,17 @@ pub async fn doctor(host: &Host, args: Args) -> Result<()> {
 /// case, that error is reported as an additional finding.
 async fn of_this_node(client: &mut Client, args: Args, silent: Option<Error>) -> Result<()> {
     if let Some(name) = args.name.filter(|name| name != "self") {
-        let instead = "run it on a manager that has a leader, or without a name for this node alone".into();
-        return Err(Error::Unsupported { what: format!("looking for {name:?} from here"), instead });
+        let instead =
+            "run the command on a manager of a cluster that has a leader, or omit the name to check only this node"
+                .into();
+        return Err(Error::Unsupported { what: format!("checking {name:?} from this node"), instead });
     }
     let reply = client.networks.examine(ExamineRequest::default()).await?.into_inner();
     let silent = silent.map(|error| Finding {
         hop: "managers".into(),
         of: String::new(),
         what: error.to_string(),
-        advice: "start the managers that are down, and see that they reach each other at their port, 2377 if nothing else was said; only this node has been looked at".into(),
+        advice: "start the managers that are down and check that they can reach each other on the manager port (2377 by default); only this node was checked".into(),
     });
     let findings = silent.into_iter().chain(reply.findings);
     print(&Args { name: None, ..args }, findings.map(|finding| ("self".to_owned(), finding)).collect())
@@ -182,14 +184,14 @@ fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'
 /// Runs the checks on one node. An unreachable node is reported as a finding.
 async fn examine(client: Client, node: &Node, is_own: bool, services: Vec<String>) -> ExamineReply {
     let unreachable = |what: String| {
-        let advice = "see that the machine is up, that its daemon runs, and that it reaches a manager".into();
+        let advice = "check that the machine is up, that its daemon is running, and that it can reach a manager".into();
         ExamineReply {
             findings: vec![Finding { hop: "node".into(), what, advice, ..Finding::default() }],
             ..ExamineReply::default()
         }
     };
     if node.state == NodeState::Down && !is_own {
-        return unreachable("it is down: nothing has been heard of it".into());
+        return unreachable("the node is down: no heartbeat received".into());
     }
     let client = if is_own { Ok(client) } else { client.at(&node.id.to_string()) };
     let asked = async { Ok::<_, Error>(client?.networks.examine(ExamineRequest { services }).await?.into_inner()) };
@@ -227,5 +229,5 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
         };
         format::write(&broken.iter().map(advice).collect::<String>())?;
     }
-    Err(Error::NotConverged(format!("{} of {} findings are broken", broken.len(), findings.len())))
+    Err(Error::NotConverged(format!("{} of {} checks failed", broken.len(), findings.len())))
 }

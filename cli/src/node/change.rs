@@ -83,7 +83,9 @@ async fn let_go(client: &mut Client, name: &str) {
         }
     };
     if tokio::time::timeout(LET_GO, gone).await.is_err() {
-        eprintln!("the other managers count on {name} yet: it can be removed once `orca node ls` has it as a worker");
+        eprintln!(
+            "node {name} is still a member of the Raft group: it can be removed once `orca node ls` shows it as a worker"
+        );
     }
 }
 

@@ -50,7 +50,7 @@ pub async fn list(host: &Host, args: Args) -> Result<()> {
         let pair = |node: &&Node| twin(&nodes.nodes, node).filter(|(other, _)| node.id < other.id);
         for (node, (other, at)) in shown.iter().filter_map(|node| Some((node, pair(node)?))) {
             let (one, other) = (&node.description.hostname, &other.description.hostname);
-            eprintln!("{one} and {other} both say that they are at {at}: {TWINS}");
+            eprintln!("nodes {one} and {other} both advertise the address {at}: {TWINS}");
         }
         if !nodes.waiting.is_empty() {
             eprintln!("{}", nodes.waiting);

@@ -81,7 +81,7 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
         [node] => Ok(node),
         several => {
             let count = several.len();
-            Err(Error::NotConverged(format!("node {name} is ambiguous ({count} nodes are meant): give the id")))
+            Err(Error::NotConverged(format!("node {name} is ambiguous ({count} matches found): use the node ID")))
         }
     }
 }
@@ -95,8 +95,7 @@ pub fn twin<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)
 }
 
 /// The hint shown when two nodes advertise the same address.
-pub const TWINS: &str = "remove the one that is gone, if one is (`orca node rm`); else give each machine an address of its own, or \
-                         say which it is with `--data-path-addr` when it joins";
+pub const TWINS: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.
 pub async fn reach(client: &mut Client, name: &str) -> Result<(Client, Node)> {

@@ -42,7 +42,7 @@ pub fn parse(value: &str) -> Result<Format, String> {
 /// Parses a default list format from Docker's `config.json`.
 pub fn configured(value: Option<String>) -> Result<Format> {
     let value = value.unwrap_or_default();
-    parse(&value).map_err(|reason| Error::Flag { flag: "a format of Docker's config.json", value, reason })
+    parse(&value).map_err(|reason| Error::Flag { flag: "format in Docker's config.json", value, reason })
 }
 
 impl Format {

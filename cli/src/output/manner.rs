@@ -117,8 +117,12 @@ impl MannerArgs {
             Err(Error::Flag { flag: "--progress", value: value.into(), reason: reason.into() })
         };
         match (kind, ansi) {
-            (Kind::Tty, Ansi::Never) => refused("tty", "it needs control characters, which --ansi never forbids"),
-            (Kind::Plain, Ansi::Always) => refused("plain", "--ansi always asks for lines that are redrawn"),
+            (Kind::Tty, Ansi::Never) => {
+                refused("tty", "conflicts with --ansi never, because it needs control characters")
+            }
+            (Kind::Plain, Ansi::Always) => {
+                refused("plain", "conflicts with --ansi always, which redraws lines in place")
+            }
             _ => Ok(Manner { ansi, kind, parallel }),
         }
     }
@@ -128,7 +132,7 @@ fn parse<T: ValueEnum>(name: &'static str, text: String) -> Result<T> {
     T::from_str(&text, false).map_err(|_| {
         let known: Vec<String> =
             T::value_variants().iter().filter_map(|known| Some(known.to_possible_value()?.get_name().into())).collect();
-        Error::Flag { flag: name, value: text, reason: format!("there are {}", known.join(", ")) }
+        Error::Flag { flag: name, value: text, reason: format!("expected one of {}", known.join(", ")) }
     })
 }
 

@@ -173,7 +173,7 @@ fn words(task: &Task, waiting: &BTreeMap<TaskId, String>) -> (String, bool, bool
             let code = container.and_then(|container| container.exit_code).unwrap_or(1);
             (format!("Exited ({code})"), true, true)
         }
-        TaskState::Rejected => (format!("Error: {}", status.error.as_deref().unwrap_or("refused")), true, true),
+        TaskState::Rejected => (format!("Error: {}", status.error.as_deref().unwrap_or("rejected")), true, true),
         TaskState::Shutdown | TaskState::Remove => ("Stopped".into(), true, false),
         TaskState::Orphaned => ("Lost".into(), true, true),
     }

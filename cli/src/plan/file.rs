@@ -45,18 +45,20 @@ pub fn read(path: &Path) -> Result<Saved> {
     let error = |source| Error::File { action: "read", path: path.into(), source };
     let mut text = String::new();
     std::fs::File::open(path).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)).map_err(error)?;
-    let no_plan = |reason: &str| error(std::io::Error::other(format!("{reason}: `orca plan -o FILE` writes one")));
-    let document: Value = serde_json::from_str(&text).map_err(|_| no_plan("it is no plan"))?;
+    let no_plan = |reason: &str| error(std::io::Error::other(format!("{reason}: create one with `orca plan -o FILE`")));
+    let document: Value = serde_json::from_str(&text).map_err(|_| no_plan("not a plan file"))?;
     match document["orcaPlan"].as_u64() {
         Some(FORMAT) => {}
-        Some(other) => return Err(no_plan(&format!("it has format {other}, and this version reads format {FORMAT}"))),
-        None => return Err(no_plan("it is no plan")),
+        Some(other) => {
+            return Err(no_plan(&format!("unsupported plan format {other} (this version reads format {FORMAT})")));
+        }
+        None => return Err(no_plan("not a plan file")),
     }
     let sealed = document["sealed"].as_str().and_then(|text| STANDARD.decode(text).ok());
     let meant = serde_json::from_value::<Option<Meant>>(document["imageIds"].clone());
     match (sealed.filter(|sealed| !sealed.is_empty()), meant) {
         (Some(sealed), Ok(meant)) => Ok(Saved { sealed, meant: meant.unwrap_or_default() }),
-        _ => Err(no_plan("it is damaged")),
+        _ => Err(no_plan("the plan file is corrupt")),
     }
 }
 
@@ -74,13 +76,13 @@ mod tests {
         write(&path, &Planned { name: "shop".into(), reply, nodes: Vec::new() }, &[], &meant).unwrap();
         assert_eq!(read(&path).unwrap(), Saved { sealed: vec![1, 2, 255], meant });
         std::fs::write(&path, "{\"orcaPlan\":1,\"sealed\":\"AQ==\"}").unwrap();
-        assert_eq!(read(&path).unwrap(), Saved { sealed: vec![1], meant: Meant::new() }, "of a release before");
+        assert_eq!(read(&path).unwrap(), Saved { sealed: vec![1], meant: Meant::new() }, "file from an older version");
         for (text, reason) in [
-            ("", "it is no plan"),
-            ("{}", "it is no plan"),
+            ("", "not a plan file"),
+            ("{}", "not a plan file"),
             ("{\"orcaPlan\":2}", "format 2"),
-            ("{\"orcaPlan\":1,\"sealed\":\"?\"}", "it is damaged"),
-            ("{\"orcaPlan\":1,\"sealed\":\"AQ==\",\"imageIds\":1}", "it is damaged"),
+            ("{\"orcaPlan\":1,\"sealed\":\"?\"}", "the plan file is corrupt"),
+            ("{\"orcaPlan\":1,\"sealed\":\"AQ==\",\"imageIds\":1}", "the plan file is corrupt"),
         ] {
             std::fs::write(&path, text).unwrap();
             assert!(read(&path).unwrap_err().to_string().contains(reason), "{text}");

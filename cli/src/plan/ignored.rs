@@ -34,7 +34,6 @@ fn warning(service: &ServiceSpec) -> Option<String> {
     let container = service.container.as_ref().filter(|container| !container.unset_env.is_empty())?;
     let (name, variables) = (&service.name, container.unset_env.join(", "));
     Some(format!(
-        "service {name} keeps what its image says of {variables}: not all managers know yet how to unset a variable. \
-         Give it a value, or upgrade them and then change the service in its file or create it anew"
+        "service {name} keeps the image's value of {variables}: not all managers support unsetting a variable yet. Set a value, or upgrade the managers and then change the service in its file or recreate it"
     ))
 }

@@ -75,7 +75,7 @@ pub async fn check(client: &Client, then: &Meant) -> Result<()> {
     }
     let names = moved.into_iter().collect::<Vec<_>>().join(", ");
     Err(Error::NotConverged(format!(
-        "nothing was done, as names mean other images since this plan was made: {names}. Plan again"
+        "the plan was not applied because these images have changed since it was created: {names}. Run `orca plan` again"
     )))
 }
 

@@ -116,9 +116,9 @@ pub async fn plan(host: &Host, args: PlanArgs) -> Result<()> {
     };
     if let (true, Some(step)) = (saves, before.first()) {
         return Err(Error::Unsupported {
-            what: format!("a saved plan while something is to be done before ({})", step.words()),
+            what: format!("saving a plan that needs a preparatory step ({})", step.words()),
             instead:
-                "`orca compose pull` and `orca compose build` do that; what is in volumes only `orca up` asks about"
+                "run `orca compose pull` or `orca compose build` first; changes to volumes need `orca up`, which asks for confirmation"
                     .into(),
         });
     }

@@ -22,7 +22,7 @@ pub fn objects(reply: &PlanReply) -> impl Iterator<Item = &PlanStep> {
 pub fn text(planned: &Planned, images: &[Missing], before: &[Step]) -> String {
     let mut text = String::new();
     for step in before {
-        let _ = writeln!(text, "Before: {}", printable(&step.words()));
+        let _ = writeln!(text, "First: {}", printable(&step.words()));
     }
     for step in objects(&planned.reply) {
         let _ = writeln!(text, "{} {} {}", verb(step.action()), kind(step.kind()), printable(&step.name));
@@ -39,12 +39,13 @@ pub fn text(planned: &Planned, images: &[Missing], before: &[Step]) -> String {
             Ok(bytes) => *nodes.entry(&missing.node).or_default() += bytes,
             Err(error) => {
                 let (node, image) = (&missing.node, shown(&missing.image));
-                let _ = writeln!(text, "Node {node} does not know what to fetch for {image}: {}", printable(error));
+                let _ =
+                    writeln!(text, "Node {node} cannot determine the download size of {image}: {}", printable(error));
             }
         }
     }
     for (node, bytes) in nodes {
-        let _ = writeln!(text, "Node {node} fetches {} of images", human::size(bytes));
+        let _ = writeln!(text, "Node {node} would download {} of images", human::size(bytes));
     }
     text
 }
@@ -78,7 +79,7 @@ fn word(action: PlanAction) -> &'static str {
         PlanAction::Replaced => "replace",
         PlanAction::Moved => "move",
         PlanAction::Healthy => "wait for health",
-        PlanAction::Exited => "wait for its end",
+        PlanAction::Exited => "wait for exit",
     }
 }
 
@@ -138,7 +139,9 @@ fn turn(planned: &Planned, task: &TaskPlan) -> (String, Option<String>) {
 
 fn difference(difference: &Difference) -> String {
     match (&difference.before, &difference.after) {
-        (Some(before), Some(after)) if shown(before) == shown(after) => format!("{} of another build", difference.key),
+        (Some(before), Some(after)) if shown(before) == shown(after) => {
+            format!("{} with a different digest", difference.key)
+        }
         (Some(before), Some(after)) => format!("{} {} -> {}", difference.key, shown(before), shown(after)),
         _ => difference.key.clone(),
     }

@@ -108,8 +108,8 @@ pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: 
     let architectures = nodes.into_iter().filter_map(|node| Some(node.description?.architecture));
     if architectures.collect::<BTreeSet<String>>().len() > 1 {
         return Err(Error::Unsupported {
-            what: "--with-registry-auth in a cluster of several architectures".into(),
-            instead: format!("`orca login` and `orca pull {}` on the nodes that are to run it", private.join(" ")),
+            what: "--with-registry-auth in a cluster with mixed architectures".into(),
+            instead: format!("run `orca login` and `orca pull {}` on the nodes that need the image", private.join(" ")),
         });
     }
     for image in private {

@@ -68,7 +68,7 @@ pub async fn login(host: &Host, args: LoginArgs) -> Result<()> {
         None => ask("Password: ", true)?,
     };
     if username.is_empty() || password.is_empty() {
-        return Err(Error::Registry("a login needs a user name and a password".into()));
+        return Err(Error::Registry("username and password are required".into()));
     }
     let mut credentials = Credentials::Password { username, password };
     let request = LoginRequest { registry: domain.clone(), credentials: Some(wire(credentials.clone())) };
@@ -108,7 +108,7 @@ fn domain(server: Option<&str>) -> Result<String> {
         Ok(name) if name.domain() == host => Ok(host.into()),
         _ => match format!("{host}:443/x").parse::<image::Reference>() {
             Ok(name) if !host.contains(':') && name.domain() == format!("{host}:443") => Ok(host.into()),
-            _ => Err(Error::Registry(format!("{server:?} is no registry: expected HOST[:PORT]"))),
+            _ => Err(Error::Registry(format!("invalid registry {server:?}: expected HOST[:PORT]"))),
         },
     }
 }

@@ -61,16 +61,19 @@ pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> 
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map_err(|source| Error::Terminal { action: "ask another machine", source })?.block_on(work)
+            runtime
+                .map_err(|source| Error::Terminal { action: "start a runtime for a network request", source })?
+                .block_on(work)
         });
-        thread.join().unwrap_or_else(|_| Err(Error::Registry("a request to another machine was cut off".into())))
+        thread.join().unwrap_or_else(|_| Err(Error::Registry("the thread running a network request panicked".into())))
     })
 }
 
 /// Opens the user's credential store.
 fn logins() -> Result<Logins> {
-    let dir = docker_config::directory()
-        .ok_or_else(|| Error::Registry("none of --config, DOCKER_CONFIG and HOME says where logins are kept".into()))?;
+    let dir = docker_config::directory().ok_or_else(|| {
+        Error::Registry("cannot locate the registry credentials: set --config, DOCKER_CONFIG or HOME".into())
+    })?;
     Ok(Logins::new(&dir))
 }
 

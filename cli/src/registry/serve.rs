@@ -76,22 +76,22 @@ fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error
 async fn serve(args: ServeArgs) -> Result<()> {
     let is_safe = args.tlscert.is_some() && args.htpasswd.is_some();
     if !args.listen.ip().is_loopback() && !is_safe && !args.insecure {
-        let reason = "whoever reaches the port could read and replace images: give --tlscert, --tlskey and --htpasswd, or \
-                      --insecure if that is wanted";
+        let reason = "anyone who can reach the port could read and replace images: specify --tlscert, --tlskey and --htpasswd, or pass --insecure to accept this";
         return Err(Error::Flag { flag: "--listen", value: args.listen.to_string(), reason: reason.into() });
     }
     let tls = match (&args.tlscert, &args.tlskey) {
         (Some(cert), Some(key)) => Some(Arc::new(config(cert, key)?)),
         _ => None,
     };
-    let users = args.htpasswd.map(|path| Users::read(&path)).transpose().map_err(failed("read its users"))?;
-    let gate = users.map(|users| Gate::new(users, args.public)).transpose().map_err(failed("make a key for tokens"))?;
-    let registry = Arc::new(Registry::open(&args.data_dir).map_err(failed("open its data directory"))?);
+    let users = args.htpasswd.map(|path| Users::read(&path)).transpose().map_err(failed("read the htpasswd file"))?;
+    let gate =
+        users.map(|users| Gate::new(users, args.public)).transpose().map_err(failed("generate a token signing key"))?;
+    let registry = Arc::new(Registry::open(&args.data_dir).map_err(failed("open the registry's data directory"))?);
     let listener = TcpListener::bind(args.listen).await.map_err(failed("listen"))?;
     let address = listener.local_addr().map_err(failed("listen"))?;
     eprintln!("Serving {} at {address}", args.data_dir.display());
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed("watch for signals"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed("watch for signals"))?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(failed("install a signal handler"))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed("install a signal handler"))?;
     // Connection limits are derived from the soft limit, which is often 1024. Raising it to the hard limit needs no
     // privilege.
     let files = getrlimit(Resource::Nofile);
@@ -112,8 +112,8 @@ async fn collect(registry: Arc<Registry>, untagged: Option<Duration>) {
     loop {
         let (sweeping, rules) = (registry.clone(), Rules { grace: GRACE, untagged, now: SystemTime::now() });
         match tokio::task::spawn_blocking(move || sweeping.collect(rules)).await {
-            Ok(Err(error)) => eprintln!("What nothing names could not be removed: {error}"),
-            Ok(Ok(removed)) if removed > 0 => eprintln!("Removed {removed} blobs that nothing names"),
+            Ok(Err(error)) => eprintln!("Failed to remove unreferenced blobs: {error}"),
+            Ok(Ok(removed)) if removed > 0 => eprintln!("Removed {removed} unreferenced blobs"),
             _ => {}
         }
         tokio::time::sleep(COLLECT).await;
@@ -183,9 +183,9 @@ fn config(cert: &Path, key: &Path) -> Result<ServerConfig> {
     let own = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|error| wrong(key, error))?;
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(failed("use TLS"))?;
-    builder.with_no_client_auth().with_single_cert(chain, own).map_err(failed("use its certificate"))
+    builder.with_no_client_auth().with_single_cert(chain, own).map_err(failed("load the TLS certificate"))
 }
 
 fn wrong(path: &Path, error: impl std::fmt::Debug) -> Error {
-    Error::Start { action: "use its certificate", reason: format!("{}: {error:?}", path.display()) }
+    Error::Start { action: "load the TLS certificate", reason: format!("{}: {error:?}", path.display()) }
 }

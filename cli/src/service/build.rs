@@ -27,14 +27,16 @@ impl Common {
         given(&mut spec.placement.max_replicas, self.replicas_max_per_node);
         given(&mut spec.singleton, self.singleton);
         let vain = match &mut spec.update {
-            Some(_) if spec.mode.is_job() => Some("a job does not roll: each change of it is a new run"),
+            Some(_) if spec.mode.is_job() => Some("jobs do not support rolling updates: each change starts a new run"),
             Some(update) => {
                 self.update.apply(update);
                 self.rollback.apply(spec.rollback.get_or_insert_default());
                 None
             }
             // Enabling rolling updates here would cause the next `orca up` to be rejected.
-            None => Some("containers of `orca up` do not roll: they are replaced all at once"),
+            None => {
+                Some("containers created by `orca up` do not support rolling updates: they are all replaced together")
+            }
         };
         if let Some(reason) = vain.filter(|_| is_update_given(self)) {
             return Err(invalid("--update-* and --rollback-*", "")(reason.into()));
@@ -88,7 +90,7 @@ impl Common {
         };
         if self.no_healthcheck {
             if given != Healthcheck::default() {
-                return Err(invalid("--no-healthcheck", "")("it conflicts with --health-* options".into()));
+                return Err(invalid("--no-healthcheck", "")("conflicts with --health-* options".into()));
             }
             container.healthcheck = Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() });
             return Ok(());

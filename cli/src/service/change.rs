@@ -69,7 +69,7 @@ pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
 }
 
 fn parse(id: &str) -> Result<ServiceId> {
-    id.parse().map_err(|_| Error::NotConverged(format!("the daemon calls a service {id:?}, which is no id")))
+    id.parse().map_err(|_| Error::NotConverged(format!("the daemon returned an invalid service ID {id:?}")))
 }
 
 /// Derives a service name from the image name, and appends a number if that name is already in use.

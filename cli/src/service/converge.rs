@@ -183,9 +183,9 @@ fn change(note: &Note, ids: &[ServiceId], aim: Aim) -> Option<String> {
 fn overtaken(change: &str, end: Option<Unfinished>) -> Unfinished {
     let fate = match end {
         Some(Unfinished::Failed(reason) | Unfinished::RolledBack(reason) | Unfinished::Ended(reason, _)) => reason,
-        _ => "it is as they want it".into(),
+        _ => "the service converged to the newer change".into(),
     };
-    Unfinished::Failed(format!("{change} before this was done: {fate} (see `orca system audit`)"))
+    Unfinished::Failed(format!("{change} before this operation completed: {fate} (see `orca system audit`)"))
 }
 
 /// Returns the number of up-to-date tasks that are serving or complete, and the desired number of tasks.
@@ -274,14 +274,18 @@ mod tests {
             assert_eq!(change(&note, &[web], Aim::Change).as_deref(), said, "{note:?}");
         }
         let scaled = change(&note(web, "ann", "update", Some("deploy.replicas")), &[web], Aim::Scale);
-        assert_eq!(scaled.as_deref(), Some("service web was changed again by ann"), "another number was asked for");
+        assert_eq!(
+            scaled.as_deref(),
+            Some("service web was changed again by ann"),
+            "a different replica count supersedes a scale operation"
+        );
         let change = "service web was changed again by ann";
         for (end, fate) in [
-            (None, "it is as they want it"),
+            (None, "the service converged to the newer change"),
             (Some(Unfinished::RolledBack("it was rolled back".into())), "it was rolled back"),
             (Some(Unfinished::Failed("it is paused".into())), "it is paused"),
         ] {
-            let words = format!("{change} before this was done: {fate} (see `orca system audit`)");
+            let words = format!("{change} before this operation completed: {fate} (see `orca system audit`)");
             assert_eq!(overtaken(change, end), Unfinished::Failed(words));
         }
     }

@@ -100,12 +100,12 @@ impl Course {
     /// Returns how long the task's current problem may last before the wait fails, and a description of the problem.
     fn trouble(&self, task: &Task, asked: &Asked<'_>) -> Option<(Duration, String)> {
         if let Some(why) = asked.hopeless {
-            return Some((asked.monitor, format!("it cannot start: {why}")));
+            return Some((asked.monitor, format!("cannot start: {why}")));
         }
         if self.sick && !asked.ends {
             return Some((asked.monitor, "its health check fails".into()));
         }
-        let words = format!("{}, {} times in a row; it is still run again", why(task), self.ends);
+        let words = format!("{}, {} times in a row; the container is still being restarted", why(task), self.ends);
         // If a run-to-completion task has a restart limit, the managers mark it as failed after the last attempt.
         let has_last = asked.ends && !task.spec.container.restart.is_endless(self.restarts);
         (self.ends >= ENDS && !has_last).then(|| (LATE.max(asked.monitor), words))
@@ -120,8 +120,8 @@ fn restarts(task: &Task) -> u32 {
 fn why(task: &Task) -> String {
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
     task.status.error.clone().unwrap_or_else(|| match code {
-        Some(code) => format!("it ended with code {code}"),
-        None => "it failed".into(),
+        Some(code) => format!("container exited with code {code}"),
+        None => "task failed".into(),
     })
 }
 
@@ -161,31 +161,39 @@ mod tests {
         let ended = |count| at(Restarting, Unchecked, count);
         let again = |count| at(Running, Unchecked, count);
         for (what, looks, said) in [
-            ("a check says so at once", vec![(0, run(Starting)), (9, run(Healthy))], "? +"),
-            ("without one a second does", vec![(0, run(Unchecked)), (1, run(Unchecked))], "1 +"),
-            ("sick, and well again", vec![(0, run(Unhealthy)), (4, run(Healthy)), (8, run(Unhealthy))], "5 + 13"),
-            ("sick for good", vec![(2, run(Unhealthy)), (6, run(Unhealthy)), (7, run(Unhealthy))], "7 7 -"),
+            ("a passing health check converges immediately", vec![(0, run(Starting)), (9, run(Healthy))], "? +"),
             (
-                "sick, and ended for it",
+                "without a health check, converges after one second",
+                vec![(0, run(Unchecked)), (1, run(Unchecked))],
+                "1 +",
+            ),
+            (
+                "unhealthy, then healthy again",
+                vec![(0, run(Unhealthy)), (4, run(Healthy)), (8, run(Unhealthy))],
+                "5 + 13",
+            ),
+            ("permanently unhealthy", vec![(2, run(Unhealthy)), (6, run(Unhealthy)), (7, run(Unhealthy))], "7 7 -"),
+            (
+                "unhealthy, then restarted",
                 vec![(0, run(Unhealthy)), (2, ended(1)), (3, at(Running, Starting, 1)), (5, at(Running, Starting, 1))],
                 "5 5 5 -",
             ),
             (
-                "once ended, it must hold for longer",
+                "must run for longer after an exit",
                 vec![(0, run(Unchecked)), (0, ended(1)), (1, again(1)), (2, again(1)), (6, again(1))],
                 "1 ? 6 6 +",
             ),
             (
-                "run again between two looks",
+                "restarted between two observations",
                 vec![(0, run(Unchecked)), (1, again(1)), (5, again(2)), (10, again(2))],
                 "1 6 10 +",
             ),
             (
-                "it ends again and again, and what it needs does not come",
+                "crash loop whose dependency never starts",
                 vec![(0, run(Unchecked)), (1, ended(1)), (9, ended(5)), (60, ended(8)), (61, ended(8))],
                 "1 ? 61 61 -",
             ),
-            ("a long way back", vec![(0, ended(40)), (1, again(40)), (2, again(40))], "? 2 +"),
+            ("restarts before the wait are ignored", vec![(0, ended(40)), (1, again(40)), (2, again(40))], "? 2 +"),
         ] {
             assert_eq!(course(ASKED, &looks), said, "{what}");
         }
@@ -206,7 +214,11 @@ mod tests {
             task
         };
         let looks = [(0, bounded(0)), (20, bounded(5)), (90, bounded(8)), (91, bounded(9))];
-        assert_eq!(course(asked, &looks), "? ? ? -", "there is a last try, unless a window forgives those before");
+        assert_eq!(
+            course(asked, &looks),
+            "? ? ? -",
+            "waits for the last attempt, unless a restart window resets the count"
+        );
     }
 
     #[test]
@@ -214,7 +226,7 @@ mod tests {
         let asked = Asked { watched: Timestamp(i64::MAX), ..ASKED };
         let run = |count| at(ContainerPhase::Running, Health::None, count);
         assert_eq!(course(asked, &[(0, run(0))]), "+");
-        assert_eq!(course(asked, &[(0, run(2))]), "1", "who knows when it ended last");
+        assert_eq!(course(asked, &[(0, run(2))]), "1", "the time of the last exit is unknown");
     }
 
     #[test]
@@ -224,6 +236,6 @@ mod tests {
         assert_eq!(course(asked, &[(0, waits()), (5, waits())]), "5 -");
         let mut stopped = waits();
         stopped.intent.stopped = true;
-        assert_eq!(course(ASKED, &[(0, stopped)]), "+", "as its user wants it");
+        assert_eq!(course(ASKED, &[(0, stopped)]), "+", "a task stopped by the user counts as converged");
     }
 }

@@ -181,7 +181,7 @@ impl UpdateArgs {
             ..Self::default()
         };
         match self.rollback_to_previous && *self != alone {
-            true => Err(invalid("--rollback", "")("other flags may not be combined with it".into())),
+            true => Err(invalid("--rollback", "")("other flags may not be combined with --rollback".into())),
             false => Ok(()),
         }
     }
@@ -214,7 +214,7 @@ impl UpdateArgs {
             },
             _ if replicas.is_none() && concurrent.is_none() => mode,
             _ => {
-                let reason = format!("it has no meaning for a service in {} mode", mode.word());
+                let reason = format!("not valid for a service in {} mode", mode.word());
                 let flag = if concurrent.is_some() { "--max-concurrent" } else { "--replicas" };
                 return Err(invalid(flag, &concurrent.or(replicas).unwrap_or_default().to_string())(reason));
             }
@@ -351,7 +351,10 @@ mod tests {
         let of_up = edited(ServiceSpec::default(), "--env-add A=1").unwrap();
         assert_eq!((of_up.update, of_up.rollback), (None, None));
         for flag in ["--update-delay 1s", "--rollback-delay 1s", "--update-parallelism 1"] {
-            assert!(edited(of_up.clone(), flag).unwrap_err().to_string().contains("do not roll"), "{flag}");
+            assert!(
+                edited(of_up.clone(), flag).unwrap_err().to_string().contains("do not support rolling updates"),
+                "{flag}"
+            );
         }
     }
 
@@ -399,7 +402,7 @@ mod tests {
         let back = edited(rolling(), &flags.replace("--update", "--rollback")).unwrap();
         assert_eq!((back.update, back.rollback), (Some(UpdateConfig::default()), Some(config)));
         let vain = ["update", "--rollback-failure-action", "rollback", "web"];
-        assert!(Line::try_parse_from(vain).is_err(), "nothing lies behind the way back");
+        assert!(Line::try_parse_from(vain).is_err(), "a failed rollback cannot be rolled back");
     }
 
     #[test]
@@ -409,7 +412,9 @@ mod tests {
         assert!(edited(ServiceSpec::default(), "--max-concurrent 2").unwrap_err().to_string().contains("concurrent"));
         let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         let job = ServiceSpec { mode, update: Some(UpdateConfig::default()), ..ServiceSpec::default() };
-        assert!(edited(job, "--update-delay 1s").unwrap_err().to_string().contains("a job does not roll"));
+        assert!(
+            edited(job, "--update-delay 1s").unwrap_err().to_string().contains("jobs do not support rolling updates")
+        );
     }
 
     #[test]

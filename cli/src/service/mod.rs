@@ -107,9 +107,10 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     match begun.collect::<Vec<_>>().as_slice() {
         [service] => Ok(service),
         [] => Err(Error::NotFound { kind: "service", name: name.to_owned() }),
-        several => {
-            Err(Error::NotConverged(format!("service {name} is ambiguous ({} are meant): give the id", several.len())))
-        }
+        several => Err(Error::NotConverged(format!(
+            "service {name} is ambiguous ({} matches found): use the service ID",
+            several.len()
+        ))),
     }
 }
 

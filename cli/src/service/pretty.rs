@@ -32,7 +32,7 @@ pub fn pretty(service: &Service) -> String {
     line("Service Mode:\t", word);
     counts.iter().for_each(|count| line(count, ""));
     if spec.singleton {
-        line(" Singleton:\t", "never two at a time");
+        line(" Singleton:\t", "at most one container at a time");
     }
     if let Some(update) = &service.update {
         line("UpdateStatus:", "");

@@ -36,9 +36,9 @@ pub async fn rebalance(host: &Host, args: Args) -> Result<()> {
     }
     // If the user named services, report why any of them was skipped.
     let refused: Vec<String> =
-        stays.iter().map(|(name, reason)| format!("service {name} is not rebalanced: {reason}")).collect();
+        stays.iter().map(|(name, reason)| format!("cannot rebalance service {name}: {reason}")).collect();
     if moves.is_empty() {
-        format::write("No task would be better off on another node.\n")?;
+        format::write("No tasks need to be moved.\n")?;
     } else if !args.plan && args.wait.waits() {
         let services = moves.into_iter().map(|found| found.service).collect::<BTreeSet<_>>().into_iter().collect();
         settle(&mut client, services, &args).await?;

@@ -28,7 +28,7 @@ fn choose<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
         [task] => Ok(task),
         [] => Err(Error::NotFound { kind: "task", name: name.to_owned() }),
         several => Err(Error::NotConverged(format!(
-            "task {name} is ambiguous ({} are meant): give the whole id",
+            "task {name} is ambiguous ({} matches found): use the full ID",
             several.len()
         ))),
     }

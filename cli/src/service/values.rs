@@ -12,7 +12,7 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
     if !value.contains('=') {
         let ports = flags::ports(value)?;
         if ports.iter().any(|port| port.host_ip.is_some()) {
-            return Err("a service's port is published on every address: leave the address out".into());
+            return Err("a host IP is not supported: service ports are published on all addresses".into());
         }
         return Ok(ports.into_iter().map(|port| PortSpec { mode: PublishMode::Ingress, ..port }).collect());
     }
@@ -30,20 +30,20 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
                     "tcp" => Protocol::Tcp,
                     "udp" => Protocol::Udp,
                     "sctp" => Protocol::Sctp,
-                    _ => return Err(format!("protocol {text:?} is none of tcp, udp, sctp")),
+                    _ => return Err(format!("invalid protocol {text:?}: expected tcp, udp or sctp")),
                 }
             }
             "mode" => {
                 mode = match text {
                     "ingress" => PublishMode::Ingress,
                     "host" => PublishMode::Host,
-                    _ => return Err(format!("mode {text:?} is neither ingress nor host")),
+                    _ => return Err(format!("invalid publish mode {text:?}: expected ingress or host")),
                 }
             }
-            _ => return Err(format!("{key:?} is none of published, target, protocol, mode")),
+            _ => return Err(format!("unknown option {key:?}: expected published, target, protocol or mode")),
         }
     }
-    let target = target.ok_or("say which port of the container: target=PORT")?;
+    let target = target.ok_or("missing container port: expected target=PORT")?;
     Ok(vec![PortSpec { published, target, protocol, mode, ..PortSpec::default() }])
 }
 
@@ -57,10 +57,10 @@ pub fn network(value: &str) -> Result<AttachmentSpec, String> {
         match field.split_once('=') {
             Some(("name", name)) => attachment.network = name.to_owned(),
             Some(("alias", alias)) => attachment.aliases.push(alias.to_owned()),
-            _ => return Err(format!("{field:?} is none of name=, alias=")),
+            _ => return Err(format!("invalid option {field:?}: expected name= or alias=")),
         }
     }
-    if attachment.network.is_empty() { Err("say which network: name=NAME".into()) } else { Ok(attachment) }
+    if attachment.network.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
 }
 
 /// Combines the network attachments of a service into a network mode. Without any, its containers have external
@@ -71,7 +71,7 @@ pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, String>
         0 => Ok(NetworkMode::Networks(vec![AttachmentSpec { network: "bridge".into(), ..AttachmentSpec::default() }])),
         1 if alone("host") => Ok(NetworkMode::Host),
         1 if alone("none") => Ok(NetworkMode::None),
-        _ if alone("host") || alone("none") => Err("host and none stand alone".into()),
+        _ if alone("host") || alone("none") => Err("host and none cannot be combined with other networks".into()),
         _ => Ok(NetworkMode::Networks(attachments)),
     }
 }
@@ -89,16 +89,17 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
                 Some(("gid", gid)) => file.gid = gid.to_owned(),
                 Some(("mode", mode)) => {
                     let bits = u32::from_str_radix(mode, 8).ok().filter(|bits| *bits <= 0o7777);
-                    file.mode = bits.ok_or_else(|| format!("{mode:?} is no octal mode such as 0444"))?;
+                    file.mode =
+                        bits.ok_or_else(|| format!("invalid mode {mode:?}: expected an octal number such as 0444"))?;
                 }
-                _ => return Err(format!("{field:?} is none of source=, target=, uid=, gid=, mode=")),
+                _ => return Err(format!("invalid option {field:?}: expected source=, target=, uid=, gid= or mode=")),
             }
         }
     } else {
         source = value.to_owned();
     }
     if source.is_empty() {
-        return Err("say which: source=NAME".into());
+        return Err("missing source: expected source=NAME".into());
     }
     if file.path.is_empty() {
         file.path.clone_from(&source);
@@ -126,7 +127,7 @@ pub fn generic(value: &str) -> Result<(String, u64), String> {
     let (kind, count) = value.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
         Ok(count) if !kind.is_empty() => Ok((kind.to_owned(), count)),
-        _ => Err(format!("{count:?} is not a number: so many of a kind are asked for, not single ones by name")),
+        _ => Err(format!("{count:?} is not a number: generic resources are reserved by count, not by name")),
     }
 }
 

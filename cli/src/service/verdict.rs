@@ -103,7 +103,7 @@ impl Judge {
 
     fn service(&mut self, view: &View, id: ServiceId, now: Duration) -> Verdict {
         let Some(service) = view.services.iter().find(|service| service.id == id && !service.removing) else {
-            return Verdict::failed("the service is gone".into());
+            return Verdict::failed("the service was removed".into());
         };
         if let Some(verdict) = self.update(service) {
             return verdict;
@@ -177,7 +177,7 @@ impl Judge {
     }
 
     fn look(&mut self, view: &View, service: &Service, task: &Task, now: Duration) -> Verdict {
-        let why = || view.waiting.get(&task.id).map_or("what it depends on has failed", String::as_str);
+        let why = || view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
         let asked = Asked {
             ends: service.spec.mode.is_job() || view.is_awaited(service),
             monitor: service.spec.update.unwrap_or_default().monitor,
@@ -241,7 +241,11 @@ pub mod tests {
     fn verdict(service: Service, tasks: Vec<Task>, back: bool) -> Verdict {
         let view = View { services: vec![service], tasks, version: 5, ..View::default() };
         let mut judge = Judge::new(5, back);
-        assert_eq!(Judge::new(6, back).judge(&view, &[ID], Duration::ZERO), Verdict::Pending(None), "an older view");
+        assert_eq!(
+            Judge::new(6, back).judge(&view, &[ID], Duration::ZERO),
+            Verdict::Pending(None),
+            "a view that predates the change"
+        );
         judge.judge(&view, &[ID], Duration::ZERO);
         judge.judge(&view, &[ID], Duration::from_secs(2))
     }
@@ -254,9 +258,9 @@ pub mod tests {
         assert_eq!(verdict(two(), vec![running(1), running(2)], false), Verdict::Reached);
         assert_eq!(verdict(two(), vec![running(1), running(2), running(3)], false), Verdict::Pending(None));
         let rejected = task(2, TaskState::Rejected, None);
-        assert_eq!(verdict(two(), vec![running(1), rejected], false), Verdict::failed("web.2: it failed".into()));
+        assert_eq!(verdict(two(), vec![running(1), rejected], false), Verdict::failed("web.2: task failed".into()));
         let gone = Service { removing: true, ..two() };
-        assert_eq!(verdict(gone, vec![running(1)], false), Verdict::failed("the service is gone".into()));
+        assert_eq!(verdict(gone, vec![running(1)], false), Verdict::failed("the service was removed".into()));
     }
 
     #[test]
@@ -269,7 +273,7 @@ pub mod tests {
             let judge =
                 |nodes: &[Node]| Judge::new(5, false).among(&view.services, nodes).judge(&view, &[ID], Duration::ZERO);
             assert_eq!(judge(std::slice::from_ref(&node)), Verdict::Reached);
-            assert_eq!(judge(&[]), Verdict::Pending(None), "nobody knows of any");
+            assert_eq!(judge(&[]), Verdict::Pending(None), "the list of nodes is unknown");
             node.spec.labels.insert("disk".into(), "tape".into());
             assert_eq!(judge(std::slice::from_ref(&node)), Verdict::Pending(None));
             node.spec.availability = Availability::Drain;

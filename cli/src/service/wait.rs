@@ -76,7 +76,8 @@ pub fn change_failed(status: Status) -> Error {
     if !absence::passes(&status) {
         return status.into();
     }
-    let reason = format!("{}. It may have been done all the same: see `orca system audit`", api::Error::from(status));
+    let reason =
+        format!("{}. The change may still have been applied: see `orca system audit`", api::Error::from(status));
     Error::Unfinished { reason, code: TIMED_OUT, outcome: UNANSWERED }
 }
 
@@ -101,18 +102,21 @@ impl Unfinished {
     /// Converts this into a CLI error with a message and an exit code. `status_command` is a command that shows the
     /// progress. `pending_reason` is the reason why the services are still waiting, if known.
     pub fn told(self, look: &str, obstacle: Option<&str>) -> Error {
-        let look = format!("`{look}` shows how far it is");
+        let look = format!("run `{look}` to check progress");
         let (reason, code, outcome) = match self {
             Self::Failed(reason) => (reason, FAILED, "failed"),
             Self::RolledBack(reason) => (reason, ROLLED_BACK, "rolled_back"),
             Self::Ended(reason, code) => (reason, code, "job_failed"),
             Self::TimedOut(after) => {
                 let why = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
-                let words = format!("not converged within {after:?}{why}. It goes on in the background: {look}");
+                let words =
+                    format!("not converged within {after:?}{why}. The operation continues in the background: {look}");
                 (words, TIMED_OUT, "timed_out")
             }
             Self::Interrupted => (format!("Operation continuing in background: {look}"), INTERRUPTED, "interrupted"),
-            Self::Lost(reason) => (format!("{reason}. It goes on in the background: {look}"), TIMED_OUT, UNANSWERED),
+            Self::Lost(reason) => {
+                (format!("{reason}. The operation continues in the background: {look}"), TIMED_OUT, UNANSWERED)
+            }
         };
         Error::Unfinished { reason, code, outcome }
     }
@@ -128,9 +132,13 @@ mod tests {
             (Unfinished::Failed("it failed".into()), 122, "it failed"),
             (Unfinished::RolledBack("it is back".into()), 123, "it is back"),
             (Unfinished::Ended("a job".into(), 7), 7, "a job"),
-            (Unfinished::TimedOut(Duration::from_secs(3)), 124, "within 3s: no node fits. It goes on"),
-            (Unfinished::Lost("nobody answers".into()), 124, "nobody answers. It goes on in the background"),
-            (Unfinished::Interrupted, 130, "continuing in background: `orca service ps web`"),
+            (Unfinished::TimedOut(Duration::from_secs(3)), 124, "within 3s: no node fits. The operation continues"),
+            (
+                Unfinished::Lost("no manager responds".into()),
+                124,
+                "no manager responds. The operation continues in the background",
+            ),
+            (Unfinished::Interrupted, 130, "continuing in background: run `orca service ps web`"),
         ] {
             let error = end.told("orca service ps web", Some("no node fits"));
             assert_eq!(error.exit_code(125), code);

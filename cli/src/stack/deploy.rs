@@ -103,8 +103,7 @@ pub async fn deploy(host: &Host, args: DeployArgs) -> Result<()> {
     if args.with_registry_auth && args.resolve_image == ResolveImage::Never {
         return Err(Error::Unsupported {
             what: "--with-registry-auth with --resolve-image never".into(),
-            instead: "nodes fetch from each other only what they are told by its digest: leave one of the two out"
-                .into(),
+            instead: "nodes can only fetch images from each other by digest, so omit one of the two flags".into(),
         });
     }
     assume_yes(args.yes);

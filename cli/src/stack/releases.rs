@@ -66,7 +66,7 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
     };
     let mut changes: Vec<String> = release.services.iter().map(word).collect();
     if release.again > 0 {
-        changes.insert(0, format!("back to {}", release.again));
+        changes.insert(0, format!("rollback to release {}", release.again));
     }
     let row = json!({
         "Release": release.number,
@@ -83,7 +83,7 @@ pub async fn rollback(host: &Host, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
-    format::write(&format!("{} is what it was in release {}\n", args.stack, reply.release))?;
+    format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing;
     // If the managers perform this as an ordinary update, a completed rollback means that the update failed.
     let aim = if reply.turned_back { service::Aim::Back } else { service::Aim::Change };

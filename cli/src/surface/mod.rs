@@ -280,7 +280,7 @@ fn say(command: &str, flag: &str, typed: &str) -> Option<String> {
     let what = match rule.state {
         list::State::Planned => "is not supported yet".to_owned(),
         list::State::Refused => "is not supported".to_owned(),
-        list::State::Only(value) => format!("takes nothing but {value}"),
+        list::State::Only(value) => format!("only accepts {value}"),
     };
     let words = ["orca", command, typed].into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     let long = if typed == flag { String::new() } else { format!(" ({flag})") };

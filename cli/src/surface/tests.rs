@@ -66,15 +66,15 @@ fn what_is_accepted_is_taken_as_docker_takes_it() {
             wrong.push(format!("{place}: Docker's short name is {}", entry.short));
         }
         if takes_value(arg) == (entry.value == "bool") {
-            wrong.push(format!("{place}: Docker's is of the kind {}", entry.value));
+            wrong.push(format!("{place}: Docker's value type is {}", entry.value));
         }
         let is_list = matches!(arg.get_action(), ArgAction::Append) || ONCE.contains(&arg.get_id().as_str());
         if LISTS.contains(&entry.value) && !is_list {
-            wrong.push(format!("{place}: Docker takes several, and here the last one alone would count"));
+            wrong.push(format!("{place}: repeatable in Docker, but here only the last value would be used"));
         }
         // Some values, such as cache options, contain commas themselves.
         if entry.value == "strings" && arg.get_value_delimiter() != Some(',') && !SPLIT.contains(&entry.flag) {
-            wrong.push(format!("{place}: Docker takes several with commas"));
+            wrong.push(format!("{place}: Docker accepts a comma-separated list"));
         }
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
@@ -156,9 +156,9 @@ fn what_asks_for_what_is_so_anyway_is_taken_and_nothing_else() {
         assert_eq!(refusal(fine), None, "{fine}");
     }
     for (line, begin, code) in [
-        ("up --menu", "`orca compose up --menu` takes nothing but false: ", 1),
-        ("run --isolation hyperv x", "`orca run --isolation` takes nothing but default: ", 125),
-        ("push --disable-content-trust=false x", "`orca push --disable-content-trust` takes nothing but true: ", 125),
+        ("up --menu", "`orca compose up --menu` only accepts false: ", 1),
+        ("run --isolation hyperv x", "`orca run --isolation` only accepts default: ", 125),
+        ("push --disable-content-trust=false x", "`orca push --disable-content-trust` only accepts true: ", 125),
     ] {
         let (words, found) = refusal(line).unwrap();
         assert!(words.starts_with(begin) && found == code, "{line}: {words} {found}");
@@ -191,10 +191,7 @@ fn the_document_is_what_the_command_line_does() {
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     let differs = text.lines().zip(written.lines()).find(|(now, then)| now != then);
-    assert!(
-        text == written,
-        "docs/DOCKER.md is not what the command line does; ORCA_BLESS=1 writes it anew: {differs:?}"
-    );
+    assert!(text == written, "docs/DOCKER.md is out of date; run with ORCA_BLESS=1 to regenerate it: {differs:?}");
 }
 
 /// A rule that matches nothing is stale. The final catch-all rule is exempt.
@@ -215,21 +212,13 @@ fn every_rule_refuses_something() {
         std::fs::write(&path, kept.map(|(_, line)| format!("{line}\n")).collect::<String>()).unwrap();
         return;
     }
-    assert!(stale.is_empty(), "lines {stale:?} of refused.tsv refuse nothing any more; ORCA_BLESS=1 drops them");
+    assert!(
+        stale.is_empty(),
+        "lines {stale:?} of refused.tsv no longer match anything; run with ORCA_BLESS=1 to remove them"
+    );
 }
 
-const BEGIN: &str = "\
-# Docker's command line
-
-Every command and flag of Docker 28 and Compose 5, and what Orca makes of it: **done** as documented there, or better; **only** a value: taken
-with this one, which asks for what is so anyway; **planned** and **refused** are refused by name with this reason. `cli/src/surface` holds the
-list and the reasons, and a test holds this page to the command line (`ORCA_BLESS=1 cargo test -p orca surface` writes it anew).
-
-Networks across nodes are encrypted, with `network create -d overlay --opt encrypted` and without.
-
-`--link` gives a container names for others, and no variables such as `DB_PORT_5432_TCP_ADDR` and `DB_ENV_…`: Docker 28 calls these deprecated, and from
-release 29 on it sets them no more either. A name leads to the container also when its address changes.
-";
+const BEGIN: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n\n`--link` gives a container DNS names for other containers, but does not set variables such as `DB_PORT_5432_TCP_ADDR` and `DB_ENV_…`.\nDocker 28 deprecates these variables, and Docker 29 no longer sets them. A name still resolves to the container after its address changes.\n";
 
 fn document(root: &Command) -> String {
     let mut text = BEGIN.to_owned();
@@ -278,7 +267,7 @@ fn state(root: &Command, entry: &Entry) -> (u8, String) {
 
 /// Returns the table of commands and flags that Orca has and Docker does not.
 fn additions(root: &Command) -> String {
-    let mut text = "\n## Orca's own\n\n| command | flags |\n|---|---|\n".to_owned();
+    let mut text = "\n## Orca extensions\n\n| command | flags |\n|---|---|\n".to_owned();
     let known: BTreeSet<(&str, &str)> = list::entries().map(|entry| (entry.command, entry.flag)).collect();
     let mut waiting: Vec<(String, &Command, Option<&Command>)> = vec![(String::new(), root, None)];
     while let Some((name, command, above)) = waiting.pop() {
@@ -301,7 +290,7 @@ fn additions(root: &Command) -> String {
         // `up` and `down` have Compose's flags.
         let short = matches!(name.as_str(), "up" | "down");
         if short {
-            flags = vec![format!("those of `orca compose` and `orca compose {name}`")];
+            flags = vec![format!("same as `orca compose` and `orca compose {name}`")];
         }
         if (!is_known && below.is_empty()) || !flags.is_empty() {
             let _ = writeln!(text, "| `orca {name}` | {} |", flags.join(", "));

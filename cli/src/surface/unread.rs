@@ -121,5 +121,5 @@ fn every_flag_is_read() {
         unread.extend(own.filter(|field| !read.contains(field)).map(|field| format!("{name}.{field}")));
     }
     unread.sort();
-    assert_eq!(unread, OF_CLAP, "these flags are taken and nothing reads them");
+    assert_eq!(unread, OF_CLAP, "these flags are accepted but never read");
 }

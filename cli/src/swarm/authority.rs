@@ -61,7 +61,7 @@ pub async fn begin(client: &mut Client, external: Option<&ExternalCa>) -> Result
         let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
         // A leader on an older version would ignore the external CA and generate an internal one.
         if cluster.is_some_and(|cluster| cluster.level < EXTERNAL) {
-            let reason = "not all managers know of external CAs yet: upgrade them first".into();
+            let reason = "not all managers support external CAs yet: upgrade them first".into();
             return Err(Error::NotConverged(reason));
         }
     }
@@ -102,9 +102,9 @@ fn missing(nodes: &[Node], digest: &[u8]) -> String {
     let late = nodes.iter().filter(|node| !node.key.is_empty() && node.description.authority != digest);
     let named = |node: &Node| match (node.state, node.name()) {
         (NodeState::Ready, name) => name,
-        (NodeState::Down, name) => format!("{name} (down: it has to come back, or to go with `orca node rm {name}`)"),
+        (NodeState::Down, name) => format!("{name} (down: start it, or remove it with `orca node rm {name}`)"),
         (NodeState::Unknown, name) => format!(
-            "{name} (not heard of since it began to join: if that was cut off, have it go with `orca node rm --force {name}`)"
+            "{name} (no heartbeat since it started to join: if the join was interrupted, remove it with `orca node rm --force {name}`)"
         ),
     };
     let mut names: Vec<String> = late.map(named).collect();

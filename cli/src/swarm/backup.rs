@@ -20,7 +20,7 @@ use crate::output::format;
 use crate::stream::read_chunk;
 
 /// The prompt for the key when `--key-file` is not given.
-const QUESTION: &str = "Please enter the key of the backup: ";
+const QUESTION: &str = "Please enter backup key: ";
 
 /// Arguments of `orca swarm backup`.
 #[derive(Debug, clap::Args)]
@@ -67,7 +67,9 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
     let is_new = given.is_none();
     let key = match given {
         Some(key) => key,
-        None => new_key().map_err(|error| Error::Start { action: "make a key", reason: error.to_string() })?,
+        None => {
+            new_key().map_err(|error| Error::Start { action: "generate a backup key", reason: error.to_string() })?
+        }
     };
     let mut client = Client::connect(host).await?;
     let mut chunks = client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner();
@@ -96,7 +98,7 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
         (true, true) => format!("{key}\n"),
         (true, false) => String::new(),
         (false, true) => format!(
-            "{}\nIt is sealed with this key, which is kept nowhere else. Without it nobody can read the backup:\n\n    {key}\n\n",
+            "{}\nThe backup is encrypted with this key, which is not stored anywhere. The backup cannot be read without it:\n\n    {key}\n\n",
             describe(&args.file, &backup)
         ),
         (false, false) => describe(&args.file, &backup),
@@ -114,7 +116,7 @@ fn staged(path: &Path) -> PathBuf {
 fn read(path: &Path, key: &KeptKey) -> Result<Backup> {
     let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
     let unusable = |error: manager::backup::BackupError| Error::Start {
-        action: "use the backup",
+        action: "read the backup",
         reason: format!("{}: {error}", path.display()),
     };
     open(BufReader::new(file), key).map_err(unusable)
@@ -127,7 +129,7 @@ fn describe(path: &Path, backup: &Backup) -> String {
     let lines = [
         ("Backup", path.display().to_string()),
         ("Cluster", about.cluster.to_string()),
-        ("Made", about.made_at.to_rfc3339()),
+        ("Created", about.made_at.to_rfc3339()),
         ("Release", about.release.clone()),
         ("State", format!("version {}, sha256:{digest}", about.version)),
         ("Nodes", format!("{} ({managers} managers)", state.nodes.len())),
@@ -175,7 +177,7 @@ pub async fn restore(host: &Host, args: RestoreArgs) -> Result<()> {
     let gone = match reply.removed.as_slice() {
         [] => String::new(),
         removed => format!(
-            "The managers before are no nodes of it any more: {}. Where one still runs, `orca swarm leave --force` makes it a lone node.\n",
+            "The previous managers were removed from the swarm: {}. If any of them is still running, run `orca swarm leave --force` on it.\n",
             removed.join(", ")
         ),
     };

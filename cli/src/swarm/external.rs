@@ -19,7 +19,7 @@ impl std::str::FromStr for ExternalCa {
 
     fn from_str(text: &str) -> std::result::Result<Self, String> {
         if text.is_empty() {
-            return Err("`orca swarm ca --rotate` has a CA of the cluster's own take over again".into());
+            return Err("the value is empty: to switch back to an internal CA, run `orca swarm ca --rotate`".into());
         }
         let (mut protocol, mut address, mut certificate) = (None, None, None);
         for field in text.split(',') {
@@ -28,17 +28,17 @@ impl std::str::FromStr for ExternalCa {
                 "protocol" => protocol = Some(value),
                 "url" => address = Some(value),
                 "cacert" => certificate = Some(value.into()),
-                _ => return Err(format!("there is no key {key:?}: expected protocol, url and cacert")),
+                _ => return Err(format!("unknown key {key:?}: expected protocol, url or cacert")),
             }
         }
         if protocol != Some("cfssl") {
-            return Err("expected protocol=cfssl, which is the only one".into());
+            return Err("expected protocol=cfssl, the only supported protocol".into());
         }
         let address = address.ok_or("expected url=https://HOST:PORT/api/v1/cfssl/sign")?;
-        let url = url::Url::parse(address).map_err(|error| format!("{address:?} is no address: {error}"))?;
+        let url = url::Url::parse(address).map_err(|error| format!("invalid URL {address:?}: {error}"))?;
         if url.scheme() != "https" || url.host_str().is_none() {
             return Err(format!(
-                "{address:?} does not begin with https://HOST: whoever is in between could join the cluster"
+                "URL {address:?} must start with https://HOST: without TLS, an attacker on the network could join the cluster"
             ));
         }
         Ok(Self { url: url.into(), certificate })
@@ -66,7 +66,7 @@ mod tests {
             ("protocol=acme,url=https://ca", "protocol=cfssl"),
             ("protocol=cfssl", "expected url="),
             ("protocol=cfssl,url=http://ca", "https://"),
-            ("protocol=cfssl,url=https://ca,cert=x", "no key \"cert\""),
+            ("protocol=cfssl,url=https://ca,cert=x", "unknown key \"cert\""),
         ] {
             assert!(text.parse::<ExternalCa>().unwrap_err().contains(expected), "{text}");
         }

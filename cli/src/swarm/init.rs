@@ -72,7 +72,7 @@ pub async fn init(host: &Host, args: Args) -> Result<()> {
     };
     let node = &reply.node;
     let done = match force {
-        true => format!("Swarm goes on: current node ({node}) is now its only manager."),
+        true => format!("Swarm recovered: current node ({node}) is now its only manager."),
         false => format!("Swarm initialized: current node ({node}) is now a manager."),
     };
     format::write(&format!(
@@ -95,7 +95,7 @@ async fn hand_over(client: &mut Client, authority: RotateAuthorityRequest) -> Re
     begun.map_err(|error| {
         let reason = error.message();
         Error::NotConverged(format!(
-            "the cluster is open, and its own CA goes on: {reason}; `orca swarm ca --rotate` with the same --external-ca tries again"
+            "the swarm was initialized, but still uses its internal CA: {reason}; to retry, run `orca swarm ca --rotate` with the same --external-ca"
         ))
     })?;
     taken_over(client, true).await?;

@@ -74,7 +74,7 @@ pub fn nanos(duration: Duration) -> u64 {
 
 /// Parses a Go duration such as `1h30m` or `500ms`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is no duration: expected a number with a unit, such as 5s, 500ms or 2160h");
+    let bad = || format!("invalid duration {text:?}: expected a number with a unit, such as 5s, 500ms or 2160h");
     let mut total = Duration::ZERO;
     let mut rest = text;
     while !rest.is_empty() {
@@ -109,10 +109,10 @@ pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
             reason: reason.into(),
         };
         if !subnet.is_ipv4() {
-            return Err(refused("IPv6 pools are not supported; a network has its own IPv6 subnet with --subnet"));
+            return Err(refused("IPv6 pools are not supported: use --subnet to give a network an IPv6 subnet"));
         }
         if prefix < subnet.prefix() || prefix > 29 {
-            return Err(refused("--default-addr-pool-mask-length must be between the pool's own prefix and 29"));
+            return Err(refused("--default-addr-pool-mask-length must be between the pool's prefix length and 29"));
         }
         Ok(AddressPool { base: *subnet, prefix })
     };

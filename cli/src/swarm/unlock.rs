@@ -38,7 +38,7 @@ pub async fn unlock_key(host: &Host, args: KeyArgs) -> Result<()> {
     let change = if args.rotate { UnlockKeyChange::Rotate } else { UnlockKeyChange::Keep };
     let key = change_key(&mut client, change).await?;
     if key.is_empty() {
-        let message = "no unlock key is set: `orca swarm update --autolock` makes one".into();
+        let message = "no unlock key is set: enable autolock with `orca swarm update --autolock`".into();
         return Err(Error::Daemon { message, code: None, missing: false });
     }
     if args.quiet {

@@ -46,7 +46,7 @@ pub async fn verify(host: &Host) -> Result<()> {
                 table.row([name, state.version.to_string(), state.level.to_string(), format!("sha256:{digest}")]);
             }
             Err(error) => {
-                silent.push(format!("manager {name} does not answer: {error}"));
+                silent.push(format!("manager {name} is not responding: {error}"));
                 table.row([name, String::new(), String::new(), "unknown".into()]);
             }
         }
@@ -56,9 +56,11 @@ pub async fn verify(host: &Host) -> Result<()> {
         (true, true) if silent.is_empty() => return Ok(()),
         (true, true) => return Err(Error::NotConverged(silent.join("\n"))),
         (true, false) => {
-            "the managers' states differ: have the one that stands alone leave and join again, and report this as a defect"
+            "the managers' states differ: make the manager that disagrees leave and rejoin the swarm, and report this as a bug"
         }
-        (false, _) => "the managers are at several versions: one is behind, or changes do not pause",
+        (false, _) => {
+            "the managers report different state versions: one is lagging, or the state is changing continuously"
+        }
     };
     Err(Error::NotConverged(wrong.into()))
 }

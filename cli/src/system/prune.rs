@@ -31,7 +31,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     // Validate all filters before removing anything.
     let is_age = |filter: &String| filter.starts_with("until=");
     if args.volumes && args.filter.iter().any(is_age) {
-        let reason = "the filter until is not supported with --volumes: volumes are not pruned by age".into();
+        let reason = "the until filter is not supported with --volumes: volumes are not pruned by age".into();
         return Err(Error::Flag { flag: "--filter", value: "until".into(), reason });
     }
     let filters = docker_config::prune_filters(&args.filter, !args.volumes)?;

@@ -24,7 +24,7 @@ pub struct ResetArgs {
 /// Removes all of Orca's data from this node, after prompting for confirmation.
 pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
     const QUESTION: &str =
-        "This removes every container, network, volume and image of this node, and its desired state. Go on?";
+        "This will remove all containers, networks, volumes and images on this node, and its desired state. Continue?";
     if !args.force && !terminal::confirm(QUESTION)? {
         return Err(Error::NotConverged("nothing was removed".into()));
     }
@@ -33,10 +33,10 @@ pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
     remove_services(&mut client).await?;
     let left = client.node.reset(ResetRequest {}).await?.into_inner().left_behind;
     if left.is_empty() {
-        eprintln!("Everything is removed, and the daemon has ended.");
+        eprintln!("All data was removed and the daemon has stopped.");
         return Ok(());
     }
-    Err(Error::Several(format!("these could not be removed:\n{}", left.join("\n"))))
+    Err(Error::Several(format!("failed to remove:\n{}", left.join("\n"))))
 }
 
 /// Leaves the swarm, if this node is in one. A reset must only affect this node, so the swarm's services keep running

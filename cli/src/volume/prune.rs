@@ -69,7 +69,7 @@ pub fn prune_request(all: bool, filters: &[String]) -> Result<PruneVolumesReques
     let filters = Filters::parse(filters, &["all", "label", "label!"])?;
     let switch = filters.switch("all")?;
     if all && switch.is_some() {
-        let reason = "conflicting options: --all and the filter all".into();
+        let reason = "conflicting options: cannot specify both --all and --filter all".into();
         return Err(Error::Flag { flag: "--filter", value: "all".into(), reason });
     }
     let labels = |key: &str| filters.values(key).map(str::to_owned).collect();

@@ -62,7 +62,7 @@ pub async fn why(host: &Host, args: Args) -> Result<()> {
     match known.tasks.iter().filter(|task| known.is_meant(task, &args.name)).collect::<Vec<_>>().as_slice() {
         [task] if !args.name.is_empty() => format::write(&format!("{}\n", known.task(task))),
         [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
-        several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks are meant", args.name, several.len()))),
+        several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
 }
 
@@ -81,24 +81,27 @@ impl Known {
             self.tasks.iter().filter(|task| task.service == service.id && task.is_live()).collect();
         own.sort_by_key(|task| (task.place(), task.meta.created_at));
         let serving = own.iter().filter(|task| task.status.serves()).count();
-        let wanted =
-            spec.mode.slots().map_or_else(|| "one on every node that fits".to_owned(), |slots| slots.to_string());
-        let mut text = format!("Service {} ({}) wants {wanted} tasks; {serving} serve.\n", spec.name, spec.mode.word());
+        let wanted = spec.mode.slots().map_or_else(|| "one per eligible node".to_owned(), |slots| slots.to_string());
+        let mut text = format!(
+            "Service {} ({}) has a desired task count of {wanted}; {serving} serve traffic.\n",
+            spec.name,
+            spec.mode.word()
+        );
         if service.removing {
-            text.push_str("It is being removed, and waits for its tasks to end.\n");
+            text.push_str("The service is being removed and is waiting for its tasks to stop.\n");
         }
         let id = service.id.to_string();
         if let Some(note) = self.journal.iter().rev().find(|note| note.id == id && !note.by.is_empty()) {
             let at = human::ago(Timestamp(note.at), clock::now());
             let keys = note.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
-            let _ = writeln!(text, "{} {}d it {at}{keys}.", note.by, note.action);
+            let _ = writeln!(text, "{} {}d the service {at}{keys}.", note.by, note.action);
         }
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
             let _ = writeln!(text, "{}, {}: {}.", update.state, human::ago(at, clock::now()), update.message);
         }
         for task in own {
-            let old = if task.spec_version == service.spec_version { "" } else { " (of an earlier spec)" };
+            let old = if task.spec_version == service.spec_version { "" } else { " (outdated spec)" };
             let _ = writeln!(text, "- {}{old}", self.task(task));
         }
         text
@@ -132,15 +135,15 @@ impl Known {
         let node = self.nodes.iter().find(|node| Some(node.id) == before.node && before.node != task.node)?;
         let is_unmet = |service: &Service| service.spec.placement.unmet(node).is_some();
         let reason = match before.status.state {
-            TaskState::Orphaned => "which was not heard of for too long",
-            TaskState::Rejected => "which refused it",
-            TaskState::Failed => "where that one failed",
-            _ if self.was_drained(node, task.meta.created_at) => "which was drained",
-            _ if before.spec_version != task.spec_version => "where the one of the spec before it was",
-            _ if self.service_of(task).is_some_and(is_unmet) => "which it no longer fits",
-            _ => "as tasks are spread better so",
+            TaskState::Orphaned => "that node missed its heartbeats for too long",
+            TaskState::Rejected => "that node rejected the previous task",
+            TaskState::Failed => "the previous task failed there",
+            _ if self.was_drained(node, task.meta.created_at) => "that node was drained",
+            _ if before.spec_version != task.spec_version => "the service was updated",
+            _ if self.service_of(task).is_some_and(is_unmet) => "that node no longer meets the placement constraints",
+            _ => "this spreads the tasks more evenly",
         };
-        Some(format!("it came from node {}, {reason}", node.description.hostname))
+        Some(format!("moved from node {} because {reason}", node.description.hostname))
     }
 
     /// Describes the state of a task in one sentence.
@@ -148,13 +151,13 @@ impl Known {
         let node = self.nodes.iter().find(|node| Some(node.id) == task.node);
         let place = match (node, task.node) {
             (Some(node), _) => format!(" on node {}", node.description.hostname),
-            (None, Some(id)) => format!(" on node {id}, which is gone"),
+            (None, Some(id)) => format!(" on removed node {id}"),
             (None, None) => String::new(),
         };
         let status = &task.status;
         let is_between_runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
         let state = if is_between_runs { "restarting".to_owned() } else { status.state.to_string() };
-        let mut text = format!("{} is {state}{place} since {}", task.name, human::ago(status.at, clock::now()));
+        let mut text = format!("{} is {state}{place} (last change {})", task.name, human::ago(status.at, clock::now()));
         let mut add = |words: &str| {
             let _ = write!(text, "; {words}");
         };
@@ -178,7 +181,7 @@ impl Known {
         if task.intent.stopped {
             let id = task.id.to_string();
             let who = self.journal.iter().rev().find(|note| note.id == id && note.action == "stop");
-            add(&format!("{} has stopped it", who.map_or("a user", |note| note.by.as_str())));
+            add(&format!("stopped by {}", who.map_or("a user", |note| note.by.as_str())));
         }
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");
@@ -187,12 +190,12 @@ impl Known {
             if container.restart_count > 0 {
                 let times = if container.restart_count == 1 { "time" } else { "times" };
                 let code = container.exit_code.unwrap_or_default();
-                add(&format!("restarted {} {times}, last after code {code}", container.restart_count));
+                add(&format!("restarted {} {times}, last exit code {code}", container.restart_count));
             } else if let Some(code) = container.exit_code.filter(|_| status.state.is_terminal()) {
-                add(&format!("it ended with code {code}"));
+                add(&format!("exited with code {code}"));
             }
             if container.oom_killed {
-                add("the kernel killed it for want of memory");
+                add("killed by the kernel's OOM killer");
             }
             match container.health {
                 Health::Unhealthy if status.error.is_none() => add("its health check fails"),
@@ -201,12 +204,16 @@ impl Known {
             }
         }
         if status.state == TaskState::Orphaned {
-            add("its node was not heard of for too long");
+            add("its node missed its heartbeats for too long");
         }
         if task.tries > 0 {
-            let tries = if task.tries == 1 { "1 try".to_owned() } else { format!("{} tries", task.tries) };
+            let tries = if task.tries == 1 {
+                "1 earlier attempt".to_owned()
+            } else {
+                format!("{} earlier attempts", task.tries)
+            };
             let why = self.before(task).and_then(|before| before.status.error.as_ref());
-            add(&format!("{tries} before it failed{}", why.map(|error| format!(": {error}")).unwrap_or_default()));
+            add(&format!("{tries} failed{}", why.map(|error| format!(": {error}")).unwrap_or_default()));
         }
         text
     }
@@ -261,7 +268,7 @@ mod tests {
         let mut known = Known { services, nodes, tasks, ..Known::default() };
         change(&mut known);
         let text = known.task(&after);
-        text.split_once("it came from node host1, ").unwrap().1.to_owned()
+        text.split_once("moved from node host1 because ").unwrap().1.to_owned()
     }
 
     #[test]
@@ -274,25 +281,25 @@ mod tests {
                 .into(),
             ..Note::default()
         };
-        assert_eq!(moved(|_| ()), "as tasks are spread better so");
+        assert_eq!(moved(|_| ()), "this spreads the tasks more evenly");
         let lost = |known: &mut Known| known.tasks[0].status.state = TaskState::Orphaned;
-        assert_eq!(moved(lost), "which was not heard of for too long");
+        assert_eq!(moved(lost), "that node missed its heartbeats for too long");
         let unfit = |known: &mut Known| {
             known.services[0].spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
         };
-        assert_eq!(moved(unfit), "which it no longer fits");
+        assert_eq!(moved(unfit), "that node no longer meets the placement constraints");
         let drain = |known: &mut Known| known.nodes[0].spec.availability = Availability::Drain;
-        assert_eq!(moved(drain), "which was drained");
+        assert_eq!(moved(drain), "that node was drained");
         // Only the availability at the time of the move matters, not a later change.
         let was_drained = |known: &mut Known| {
             known.journal = vec![turn(known, 4, "drain", "active"), turn(known, 6, "active", "drain")];
         };
-        assert_eq!(moved(was_drained), "which was drained");
+        assert_eq!(moved(was_drained), "that node was drained");
         let is_drained = |known: &mut Known| {
             drain(known);
             known.journal = vec![turn(known, 6, "drain", "active")];
         };
-        assert_eq!(moved(is_drained), "as tasks are spread better so");
+        assert_eq!(moved(is_drained), "this spreads the tasks more evenly");
     }
 
     /// Returns the status of an OOM-killed container.
@@ -320,11 +327,11 @@ mod tests {
             Known::default().task(&task)
         };
         let text = told(ContainerPhase::Restarting, 3);
-        assert!(text.contains(" is restarting since "), "{text}");
-        let words = "; restarted 3 times, last after code 137; the kernel killed it for want of memory";
+        assert!(text.contains(" is restarting (last change "), "{text}");
+        let words = "; restarted 3 times, last exit code 137; killed by the kernel's OOM killer";
         assert!(text.ends_with(words), "{text}");
         let text = told(ContainerPhase::Running, 1);
-        assert!(text.contains(" is running since ") && text.contains("; restarted 1 time, "), "{text}");
+        assert!(text.contains(" is running (last change ") && text.contains("; restarted 1 time, "), "{text}");
     }
 
     #[test]
@@ -338,9 +345,9 @@ mod tests {
             Known { waiting, ..Known::default() }.task(&task)
         };
         let pending = told(TaskState::Pending, "");
-        assert!(pending.contains(" is pending since ") && pending.ends_with(why), "{pending}");
+        assert!(pending.contains(" is pending (last change ") && pending.ends_with(why), "{pending}");
         let slow = told(TaskState::Preparing, doing);
-        assert!(slow.contains(" is preparing since ") && slow.ends_with(doing), "{slow}");
+        assert!(slow.contains(" is preparing (last change ") && slow.ends_with(doing), "{slow}");
     }
 
     #[test]

@@ -24,37 +24,37 @@ pub fn explain(node: &Node, nodes: &[Node], tasks: &[Task], journal: &[Note]) ->
     let name = &node.description.hostname;
     let mut text = match node.state {
         NodeState::Ready => format!("Node {name} ({}) is ready.\n", node.spec.role),
-        NodeState::Unknown => format!("Node {name} ({}) has not been heard of yet.\n", node.spec.role),
+        NodeState::Unknown => format!("Node {name} ({}) has not sent a heartbeat yet.\n", node.spec.role),
         NodeState::Down => {
             let since = changed("state.new", "down").map_or(node.meta.updated_at, |note| Timestamp(note.at));
             let role = node.spec.role;
-            format!("Node {name} ({role}) is down since {}: it is not heard of any more.\n", ago(since))
+            format!("Node {name} ({role}) is down: it stopped sending heartbeats and was marked down {}.\n", ago(since))
         }
     };
     if let Some((other, at)) = twin(nodes, node) {
-        let _ = writeln!(text, "{} says that it is at {at} too: {TWINS}.", other.description.hostname);
+        let _ = writeln!(text, "Node {} also advertises the address {at}: {TWINS}.", other.description.hostname);
     }
     let what = match node.spec.availability {
         Availability::Active => None,
-        Availability::Pause => Some("takes no new tasks: it was paused"),
-        Availability::Drain => Some("takes no tasks: it was drained"),
+        Availability::Pause => Some("accepts no new tasks: it was paused"),
+        Availability::Drain => Some("accepts no tasks: it was drained"),
     };
     if let Some(what) = what {
         let who = changed("availability.new", node.spec.availability.word());
         let who = who.map(|note| format!(" by {} {}", note.by, ago(Timestamp(note.at)))).unwrap_or_default();
-        let _ = writeln!(text, "It {what}{who}.");
+        let _ = writeln!(text, "The node {what}{who}.");
     }
     let own: Vec<&Task> = tasks.iter().filter(|task| task.node == Some(node.id)).collect();
     for task in &own {
         let Some(next) = successor(task, tasks) else { continue };
         let place = nodes.iter().find(|node| Some(node.id) == next.node);
-        let place = place.map_or("no node yet", |node| node.description.hostname.as_str());
-        let _ = writeln!(text, "- {} went to {place} {}", short(task), ago(next.meta.created_at));
+        let place = place.map_or("(not scheduled yet)", |node| node.description.hostname.as_str());
+        let _ = writeln!(text, "- {} moved to {place} {}", short(task), ago(next.meta.created_at));
     }
     let stay: Vec<&Task> = own.into_iter().filter(|task| task.is_live() && !task.status.state.is_terminal()).collect();
     if node.state == NodeState::Down {
         for task in &stay {
-            let _ = writeln!(text, "- {} waits for it, as it belongs to this node", short(task));
+            let _ = writeln!(text, "- {} is pinned to this node and waits for it to return", short(task));
         }
     }
     text.push_str(&fill(node, &stay));
@@ -89,7 +89,7 @@ fn fill(node: &Node, tasks: &[&Task]) -> String {
         (tasks.iter().map(|task| cpus(task)).sum(), tasks.iter().map(|task| memory(task)).sum());
     let in_cpus = |nano: u64| format!("{:.2}", nano as f64 / 1e9);
     let mut text = format!(
-        "{} tasks are on it; they reserve {} of {} CPUs and {} of {} of memory.\n",
+        "{} tasks on this node reserve {} of {} CPUs and {} of {} of memory.\n",
         tasks.len(),
         in_cpus(used_cpus),
         in_cpus(all_cpus),
@@ -102,10 +102,10 @@ fn fill(node: &Node, tasks: &[&Task]) -> String {
         largest.sort_by_key(|task| std::cmp::Reverse(amount(task)));
         let largest = largest.into_iter().take(LARGEST);
         let largest: Vec<String> = largest.map(|task| format!("{} {}", short(task), words(amount(task)))).collect();
-        let _ = writeln!(text, "Its {what} is full: {}.", largest.join(", "));
+        let _ = writeln!(text, "At least 90% of the node's {what} is reserved: {}.", largest.join(", "));
     };
     if is_full(used_cpus, all_cpus) {
-        name("processor time", &cpus, &in_cpus);
+        name("CPU", &cpus, &in_cpus);
     }
     if is_full(used_memory, all_memory) {
         name("memory", &memory, &human::size);
@@ -140,12 +140,12 @@ mod tests {
         let nodes = [gone.clone(), other.clone()];
         let text = explain(&gone, &nodes, &tasks, &journal);
         for expected in
-            ["host1 (worker) is down since", "drained by ann@host2", "- web.1 went to host2", "0 tasks are on it"]
+            ["host1 (worker) is down:", "drained by ann@host2", "- web.1 moved to host2", "0 tasks on this node"]
         {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         let text = explain(&other, &nodes, &tasks, &journal);
-        assert!(text.contains("Its memory is full: web.1 950B.") && !text.contains("too"), "{text}");
+        assert!(text.contains("memory is reserved: web.1 950B.") && !text.contains("also advertises"), "{text}");
     }
 
     #[test]
@@ -158,6 +158,6 @@ mod tests {
             node
         });
         let text = explain(&nodes[0], &nodes, &[], &[]);
-        assert!(text.contains("host2 says that it is at 192.0.2.1:2378 too: remove"), "{text}");
+        assert!(text.contains("host2 also advertises the address 192.0.2.1:2378: if one of the nodes"), "{text}");
     }
 }

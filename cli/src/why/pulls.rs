@@ -61,10 +61,10 @@ fn words(image: &str, pull: &ImagePull, nodes: &[Node]) -> String {
         nodes.iter().find(is_there).map_or_else(|| host.clone(), |node| format!("node {}", node.description.hostname))
     };
     let from: Vec<String> = pull.from.iter().map(place).collect();
-    let from = if from.is_empty() { "nobody yet".to_owned() } else { from.join(", ") };
+    let from = if from.is_empty() { "a source not yet chosen".to_owned() } else { from.join(", ") };
     let far = match (pull.current, pull.total) {
         (_, 0) => String::new(),
-        (current, total) if current >= total => "all is here and is unpacked, ".to_owned(),
+        (current, total) if current >= total => "downloaded, extracting, ".to_owned(),
         (current, total) => format!("{} of {}, ", human::size(current), human::size(total)),
     };
     let trouble = pull.trouble.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
@@ -89,9 +89,6 @@ mod tests {
         assert_eq!(told(34_000_000, size, "10.0.0.2:2377", None), "pulling web:2 (34MB of 200MB, from node b)");
         assert_eq!(told(0, 0, registry, None), "pulling web:2 (from r.example:5000)");
         let text = told(size, size, registry, Some("it stalls; trying again in 4 s"));
-        assert_eq!(
-            text,
-            "pulling web:2 (all is here and is unpacked, from r.example:5000); it stalls; trying again in 4 s"
-        );
+        assert_eq!(text, "pulling web:2 (downloaded, extracting, from r.example:5000); it stalls; trying again in 4 s");
     }
 }

@@ -89,13 +89,13 @@ fn a_terminal_is_let_go_and_taken_up_again() {
     session.type_in("stty size\r");
     session.wait_for("30 90");
     session.resize(40, 100);
-    node.wait_for("the new size has come", || {
+    node.wait_for("the container sees the new size", || {
         session.type_in("stty size\r");
         session.shown.lock().unwrap().contains("40 100")
     });
     session.type_in("\x10\x11");
     assert_eq!(session.code(), Some(0));
-    assert!(node.ok(&["ps"]).contains("term"), "it runs on");
+    assert!(node.ok(&["ps"]).contains("term"), "the container keeps running after detach");
 
     let session = Session::start(&node, &["attach", "--detach-keys", "ctrl-a,d", "term"]);
     session.wait_for("# ");
@@ -114,7 +114,7 @@ fn a_terminal_is_let_go_and_taken_up_again() {
     session.wait_for("ready");
     session.resize(50, 110);
     session.wait_for("50 110");
-    assert_eq!(session.code(), Some(5), "its process was told of the new size");
+    assert_eq!(session.code(), Some(5), "the exec process receives SIGWINCH");
 
     let session = Session::start(&node, &["attach", "term"]);
     session.type_in("exit 7\r");
@@ -134,7 +134,9 @@ fn pipes_are_joined_to_what_runs_and_to_what_is_started() {
         std::thread::scope(|scope| {
             let first = scope.spawn(|| fed(&node, verb, b"it\n"));
             // EOF from a client does not close the stdin of a container that was started detached.
-            node.wait_for("it has read", || node.ok(&["logs", "echoes"]).matches("got it").count() == run + 1);
+            node.wait_for("the container has read its input", || {
+                node.ok(&["logs", "echoes"]).matches("got it").count() == run + 1
+            });
             assert_eq!(fed(&node, &["attach", "echoes"], b"more\n").stdout, b"and more\n", "{verb:?}");
             let output = first.join().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), "got it\nand more\n", "{verb:?}");
@@ -147,7 +149,7 @@ fn pipes_are_joined_to_what_runs_and_to_what_is_started() {
     assert_eq!((output.stdout, output.stderr), (Vec::new(), b"err\n".to_vec()));
     node.fails(125, &["run", "-d", "-a", "stdout", "busybox", "true"]);
     let error = node.fails(1, &["start", "-a", "echoes", "other"]);
-    assert!(error.contains("several containers"), "{error}");
+    assert!(error.contains("multiple containers"), "{error}");
 }
 
 #[test]
@@ -168,12 +170,10 @@ fn an_init_hands_signals_on_and_takes_leave_of_orphans() {
     node.ok(&["run", "-d", "--init", "--name", "with", "busybox", "sh", "-c", "(sleep 0.01 &); sleep 1000"]);
     assert_eq!(node.ok(&["exec", "with", "cat", "/proc/1/comm"]), "docker-init\n");
     let states = || node.ok(&["top", "with", "-o", "pid,s,comm"]);
-    node.wait_for("nothing is left of the orphan", || {
-        !states().contains(" Z ") && states().matches("sleep").count() == 1
-    });
+    node.wait_for("the orphan is reaped", || !states().contains(" Z ") && states().matches("sleep").count() == 1);
     node.fails(1, &["exec", "with", "sh", "-c", "echo x > /sbin/docker-init"]);
     node.ok(&["stop", "-t", "60", "with"]);
-    assert_eq!(node.ok(&["wait", "with"]), "143\n", "the command got the signal and had no handler");
+    assert_eq!(node.ok(&["wait", "with"]), "143\n", "the command received SIGTERM and had no handler");
     node.fails(9, &["run", "--rm", "--init", "busybox", "sh", "-c", "exit 9"]);
     node.fails(127, &["run", "--rm", "--init", "busybox", "no-such-program"]);
 }
@@ -186,7 +186,7 @@ fn signals_are_passed_on_unless_they_are_not_to_be() {
     for (name, flag, signal) in [("piped", "--sig-proxy", alarm), ("shown", "--tty", user)] {
         let mut run = node.orca_command(&["run", flag, "--name", name, "busybox", "sh", "-c", traps]);
         let mut child = run.stdout(Stdio::piped()).spawn().unwrap();
-        node.wait_for("it is ready", || node.orca(&["logs", name]).stdout.starts_with(b"ready"));
+        node.wait_for("the container is ready", || node.orca(&["logs", name]).stdout.starts_with(b"ready"));
         let pid = rustix::process::Pid::from_child(&child);
         rustix::process::kill_process(pid, signal).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(11), "{name}");
@@ -196,7 +196,7 @@ fn signals_are_passed_on_unless_they_are_not_to_be() {
     let mut child = run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
     let pid = rustix::process::Pid::from_child(&child);
-    node.wait_for("it is let go", || {
+    node.wait_for("the client detaches", || {
         let ended = child.try_wait().unwrap();
         if ended.is_none() {
             rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
@@ -204,7 +204,7 @@ fn signals_are_passed_on_unless_they_are_not_to_be() {
         ended.is_some()
     });
     assert_eq!(child.wait().unwrap().code(), Some(1));
-    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "deaf\n", "the container runs on");
+    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "deaf\n", "the container keeps running");
 }
 
 #[test]
@@ -218,13 +218,15 @@ fn ids_are_written_and_what_is_to_go_goes() {
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", "gone"])).unwrap();
     assert_eq!(state[0]["HostConfig"]["ContainerIDFile"], path);
     let error = node.fails(1, &["update", "--restart", "always", "gone"]);
-    assert!(error.contains("removed when it ends"), "{error}");
+    assert!(error.contains("removed on exit"), "{error}");
     let pid = state[0]["State"]["Pid"].as_i64().unwrap();
     node.kill_daemon();
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
     node.start_daemon();
-    node.wait_for("it removed itself though no daemon saw its end", || node.ok(&["ps", "-aq"]).is_empty());
+    node.wait_for("--rm removes a container that exited while the daemon was down", || {
+        node.ok(&["ps", "-aq"]).is_empty()
+    });
 
     node.ok(&["create", "--name", "made", "-l", "keep", "busybox"]);
     node.ok(&["run", "--name", "ended", "busybox", "true"]);
@@ -244,7 +246,7 @@ fn limits_are_changed_as_it_runs_and_stay_so() {
     node.ok(&["update", "-m", "100m", "--pids-limit", "3", "--cpus", "0.5", "--restart", "on-failure:3", "limited"]);
     assert!(limit(&node).contains(" / 100MiB"));
     let error = node.fails(2, &["exec", "limited", "sh", "-c", "sleep 5 & sleep 5 & sleep 5 & sleep 5 & wait"]);
-    assert!(error.contains("fork"), "the limit of processes: {error}");
+    assert!(error.contains("fork"), "the PID limit applies: {error}");
     // `--cpu-period` and `--cpu-quota` are accepted only if `--cpus` was not set.
     let error = node.fails(1, &["update", "--cpu-quota", "20000", "limited"]);
     assert!(error.contains("cpu_quota"), "{error}");
@@ -298,8 +300,8 @@ fn a_local_exec_reads_from_its_client_and_loses_nothing() {
     let is_it = |fd: &str| {
         std::fs::read_link(format!("/proc/{}/fd/{fd}", exec.id())).is_ok_and(|to| to.to_str() == Some(&pipe))
     };
-    assert!((3..256).any(|fd| is_it(&fd.to_string())), "the client has the other end of {pipe}");
-    assert!(!is_it("0"), "which is not its own input");
+    assert!((3..256).any(|fd| is_it(&fd.to_string())), "the client holds the other end of {pipe}");
+    assert!(!is_it("0"), "the pipe is not the client's stdin");
     let sent: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_be_bytes).collect();
     let (mut stdin, bytes) = (exec.stdin.take().unwrap(), sent.clone());
     std::thread::spawn(move || stdin.write_all(&bytes));

@@ -33,7 +33,7 @@ fn compose_files_that_cannot_be() {
         let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
         assert!(error.contains(expected), "{what}: {error}");
         assert!(!error.contains("panicked"), "{what}: {error}");
-        assert_eq!(node.ok(&["ps", "-aq"]), "", "{what}: nothing is left");
+        assert_eq!(node.ok(&["ps", "-aq"]), "", "{what}: no container is left behind");
     }
     node.fails(1, &["up", "-d", "-f", "no-such-file.yml"]);
 }
@@ -44,8 +44,8 @@ fn words_that_the_kernel_or_docker_would_refuse() {
     let long = "x".repeat(65);
     for (args, words) in [
         (&["-w", "relative"][..], "it needs to be an absolute path"),
-        (&["-h", &long], "it has 65 bytes, and Linux takes 64"),
-        (&["--domainname", &long], "it has 65 bytes, and Linux takes 64"),
+        (&["-h", &long], "it has 65 bytes, but Linux allows at most 64"),
+        (&["--domainname", &long], "it has 65 bytes, but Linux allows at most 64"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
         assert!(error.contains(words), "{args:?}: {error}");
@@ -80,12 +80,12 @@ fn more_ports_than_can_be_published() {
         &["--expose", "1-65535", "-P"],
     ] {
         let error = run(args);
-        assert!(error.contains("are too many: at most 16384 can be published"), "{args:?}: {error}");
+        assert!(error.contains("at most 16384 can be published"), "{args:?}: {error}");
     }
     let ports = "['1-9000:1-9000', '1-9000:1-9000/udp']";
     let file = node.file("compose.yml", &format!("services: {{ a: {{ image: busybox, ports: {ports} }} }}"));
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-    assert!(error.contains("compose.yml:1:") && error.contains("18000 ports are too many"), "{error}");
+    assert!(error.contains("compose.yml:1:") && error.contains("too many published ports (18000)"), "{error}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
 
@@ -99,7 +99,7 @@ fn a_port_in_use_is_named_and_others_go_on() {
     );
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
     assert!(error.contains("8085"), "{error}");
-    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 1, "the holder is untouched, nothing else is there");
+    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 1, "only the container that holds the port is running");
     node.ok(&["rm", "-f", "holder"]);
 }
 
@@ -125,7 +125,7 @@ fn files_that_cannot_be_read_are_named() {
     assert!(error.contains("bytes.yml"), "{error}");
     let error = node.fails(1, &["up", "-d", "-f", "dir"]);
     assert!(error.contains("dir"), "{error}");
-    assert_eq!(node.ok(&["ps", "-aq"]), "", "nothing is left");
+    assert_eq!(node.ok(&["ps", "-aq"]), "", "no container is left behind");
 }
 
 /// Script that builds a root file system whose symlinks point to a host directory (`$1`) and archives it as `$2`.
@@ -158,7 +158,7 @@ fn links_in_an_image_do_not_lead_out_of_the_root() {
         node.orca(&["run", "--rm", "-v", &inside, "-w", &format!("{place}/cwd"), "traps", "touch", "here"]);
     }
     let left: Vec<_> = std::fs::read_dir(&host).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left, ["victim"], "nothing was made on the host");
+    assert_eq!(left, ["victim"], "nothing was created on the host");
     assert_eq!(std::fs::read_to_string(host.join("victim")).unwrap(), secret, "nothing was written on the host");
 }
 

@@ -131,7 +131,7 @@ fn mounts_secrets_networks_and_ignored_files() {
     // By default a build step has a separate network, from which only the node's published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
-    node.wait_for("both answer", || {
+    node.wait_for("both servers respond", || {
         [8080, 8081].iter().all(|port| node.get(&format!("http://192.0.2.1:{port}/passwd")).is_some())
     });
     let own = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && ! wget -O - 192.0.2.1:8081/passwd\n";
@@ -181,7 +181,7 @@ fn forms_of_run_and_flags_of_copy() {
     session.wait_for("A\x1b[J[+] Building ");
     session.wait_for(" => [2/2] RUN --mount=type=secret,id=s,env=WORD");
     assert_eq!(session.code(), Some(0));
-    assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is no terminal"));
+    assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is not a terminal"));
     // A secret passed as an environment variable is byte-exact, even in an image without `/bin/sh`.
     node.file("word", "two\n\n");
     let run = r#"RUN --mount=type=secret,id=s,env=WORD ["/busybox", "sh", "-c", "echo has ${#WORD}"]"#;
@@ -196,7 +196,7 @@ fn what_is_wrong_is_told_with_its_line() {
         node.file("ctx/Dockerfile", file);
         let told = node.fails(1, &["build", "--progress", "plain", "ctx"]);
         for part in parts {
-            assert!(told.contains(part), "{file:?} gave no {part:?}:\n{told}");
+            assert!(told.contains(part), "the output for {file:?} lacks {part:?}:\n{told}");
         }
     };
     fails(
@@ -213,7 +213,10 @@ fn what_is_wrong_is_told_with_its_line() {
     );
     fails("FROM busybox\nCOPY missing /\n", &["Dockerfile:2", "\"/missing\": not found"]);
     fails("FROM busybox\nCOPY ../../etc/passwd /\n", &["\"/../../etc/passwd\": not found"]);
-    fails("FROM busybox\nCOPY https://localhost/a /\n", &["Dockerfile:2", "COPY fetches nothing", "ADD does"]);
+    fails(
+        "FROM busybox\nCOPY https://localhost/a /\n",
+        &["Dockerfile:2", "COPY does not support remote sources", "use ADD"],
+    );
     fails("FROM busybox\nRUN --mount=target=/ ls\n", &["Dockerfile:2", "invalid mount target \"/\""]);
     fails("FROM busybox AS a\nCOPY --from=b x y\nFROM a AS b\n", &["circular dependency"]);
     fails("FROM busybox\nCOPY --chown=nobody-here ok /\n", &["Dockerfile:2", "unable to find user nobody-here"]);
@@ -362,19 +365,19 @@ fn a_build_that_is_killed_leaves_nothing() {
         table.lines().filter(|line| line.contains(node.dir().to_str().unwrap()) && line.contains("overlay")).count()
     };
     let running = |node: &Node| std::fs::read_dir(node.data_dir().join("containers")).map_or(0, Iterator::count);
-    node.wait_for("the step runs", || running(&node) == 1);
+    node.wait_for("the build step is running", || running(&node) == 1);
     node.kill_daemon();
     child.wait().unwrap();
     node.start_daemon();
-    node.wait_for("its container is gone", || running(&node) == 0);
+    node.wait_for("the build container is removed", || running(&node) == 0);
     assert_eq!(mounted(&node), 0);
     assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
     // The build is cancelled when its client disconnects.
     let mut child = node.orca_command(&["build", "ctx"]).stderr(Stdio::null()).spawn().unwrap();
-    node.wait_for("the step runs", || running(&node) == 1);
+    node.wait_for("the build step is running", || running(&node) == 1);
     child.kill().unwrap();
     child.wait().unwrap();
-    node.wait_for("its container is gone", || running(&node) == 0);
+    node.wait_for("the build container is removed", || running(&node) == 0);
 }
 
 const PROJECT: &str = "name: built\nservices:\n  base:\n    build: {context: ./base, dockerfile_inline: \"FROM busybox\\nCOPY shared /shared\\n\"}\n    scale: 0\n\

@@ -86,14 +86,17 @@ fn debian_with_packages_and_a_compiled_program_runs_on_one_node_and_on_five() {
         assert!(output.status.success(), "{told}");
         told
     };
-    assert!(up(&cluster).contains("compiled, as 0"), "what its stage prints");
+    assert!(up(&cluster).contains("compiled, as 0"), "the build stage's output is shown");
     assert_eq!(cluster.host(1).ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]), "compiled, as 1\n");
     cluster.form(1, 4);
     std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();
     let told = up(&cluster);
-    assert!(told.contains("changed, as 0") && !told.contains("Setting up tcc"), "it has what it built before: {told}");
+    assert!(
+        told.contains("changed, as 0") && !told.contains("Setting up tcc"),
+        "the package layer is still cached: {told}"
+    );
     cluster.host(1).ok(&["compose", "-f", project, "down", "-t", "0"]);
-    cluster.wait_for("the image is known", || {
+    cluster.wait_for("the image resolves in the cluster", || {
         cluster.host(1).orca(&["stack", "deploy", "-c", project, "shop"]).status.success()
     });
     assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4", "host5"]);

@@ -53,7 +53,7 @@ fn one_build_makes_an_image_for_each_platform() {
     node.in_host(&["skopeo", "copy", "-q", "-a", "--src-tls-verify=false", &place, &all]);
     let architecture = |name: &str| json(&node.ok(&["image", "inspect", name]))[0]["Architecture"].clone();
     assert_eq!(architecture(&app), own.architecture.as_str());
-    assert!(!node.ok(&["images", "-a"]).contains("<none>"), "only the node's own stays");
+    assert!(!node.ok(&["images", "-a"]).contains("<none>"), "only the native image is kept");
 
     // Using the other platform as a base image does not change what the local tag refers to.
     node.file("base/Dockerfile", &format!("FROM {app}\nLABEL a=b\nCOPY Dockerfile /more\n"));
@@ -61,7 +61,11 @@ fn one_build_makes_an_image_for_each_platform() {
     assert!(told.contains(&format!("load metadata for {app} for linux/{other}")), "{told}");
     let read = |path: &str| std::fs::read_to_string(node.files().join("out").join(path)).unwrap();
     let dirs = [format!("linux_{}", own.architecture), format!("linux_{other}")];
-    assert_eq!(read(&format!("{}/stamp", dirs[0])), read(&format!("{}/stamp", dirs[1])), "made once");
+    assert_eq!(
+        read(&format!("{}/stamp", dirs[0])),
+        read(&format!("{}/stamp", dirs[1])),
+        "the shared stage is built once"
+    );
     assert_eq!(read(&format!("{}/bin/program", dirs[1])), format!("linux/{other} {other} {own}\n"));
     assert_eq!(architecture(&app), own.architecture.as_str());
 
@@ -73,7 +77,7 @@ fn one_build_makes_an_image_for_each_platform() {
     assert!(node.ok(&["load", "-i", "a.tar"]).contains("kept:1"));
     assert_eq!(architecture("kept:1"), own.architecture.as_str());
     let told = build(&["-t", "own", "ctx"]);
-    assert!(told.contains(&format!("that for linux/{other} is only in the cache")), "{told}");
+    assert!(told.contains(&format!("the image for linux/{other} is only in the build cache")), "{told}");
 
     let file = format!(
         "services: {{a: {{image: '{app}', build: {{context: ctx, platforms: ['{}', '{}']}}}}}}\n",

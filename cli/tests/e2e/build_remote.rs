@@ -91,15 +91,18 @@ fn what_is_elsewhere_is_fetched_once_and_checked() {
         (format!("ADD --checksum={} {web}/tool /", Digest::of(b"x")), "digest mismatch"),
         (format!("ADD --checksum=0123456789 {git} /"), "not at 0123456789"),
         (format!("ADD {web}/missing /"), "404"),
-        (format!("ADD {git}#nosuch /"), "it has no \"nosuch\""),
+        (format!("ADD {git}#nosuch /"), "no such ref \"nosuch\""),
         (format!("ADD {git}#main:../x /"), "cannot be fetched"),
         (format!("ADD http://{public}/to/{}/tool /", server.address), "private address"),
         (format!("ADD http://{public}/to/localhost:{}/tool /", server.address.port()), "private address"),
-        ("ADD --keep-git-dir=true Dockerfile /".to_owned(), "are for what is fetched"),
+        ("ADD --keep-git-dir=true Dockerfile /".to_owned(), "apply only to remote sources"),
     ] {
         node.file("ctx/Dockerfile", &format!("FROM busybox\n{line}\n"));
         let (succeeded, told) = build(&["ctx"]);
-        assert!(!succeeded && told.contains(part) && told.contains("Dockerfile:2"), "{line} gave no {part:?}:\n{told}");
+        assert!(
+            !succeeded && told.contains(part) && told.contains("Dockerfile:2"),
+            "the output for {line} lacks {part:?}:\n{told}"
+        );
     }
 }
 
@@ -147,7 +150,7 @@ fn programs_ask_the_callers_ssh_agent() {
     node.file("ctx/Dockerfile", dockerfile);
     let mut agent = Command::new("ssh-agent").args(["-D", "-a", "agent"]).current_dir(&files).spawn().unwrap();
     let socket = files.join("agent");
-    node.wait_for("the agent answers", || socket.exists());
+    node.wait_for("the SSH agent is listening", || socket.exists());
     let add = Command::new("ssh-add").args(["-q", "key"]).current_dir(&files).env("SSH_AUTH_SOCK", &socket).status();
     let build = |args: &[&str]| {
         let args = [&["build", "--progress", "plain"], args, &["ctx"]].concat();
@@ -170,6 +173,6 @@ fn programs_ask_the_callers_ssh_agent() {
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && told.contains("of-the-caller"), "{told}");
     let look = ["-c", "grep -qsz \"^$0$\" /proc/[0-9]*/environ", &mark];
-    node.wait_for("the agent is gone", || !Command::new("sh").args(look).status().unwrap().success());
+    node.wait_for("the temporary SSH agent has exited", || !Command::new("sh").args(look).status().unwrap().success());
     assert!(node.fails(1, &["build", "--ssh", "default=none", "ctx"]).contains("none: No such file"));
 }

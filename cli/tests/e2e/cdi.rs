@@ -74,10 +74,10 @@ fn devices_are_made_ready_as_their_vendor_says() {
 
     for (flags, words) in [
         (&["--gpus", "3"][..], "the node has 2"),
-        (&["--gpus", "device=7"], "the node has 0, 1"),
-        (&["--gpus", "many"], "neither a number nor all"),
+        (&["--gpus", "device=7"], "devices of this kind: 0, 1"),
+        (&["--gpus", "many"], "expected a number or all"),
         (&["--gpus", "all,driver=other"], "device driver"),
-        (&["--device", "vendor.test/class=two"], "the node has one"),
+        (&["--device", "vendor.test/class=two"], "devices of this kind: one"),
         (&["--device", "other.test/class=one"], "CDI directories"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
@@ -94,7 +94,7 @@ fn devices_are_made_ready_as_their_vendor_says() {
         RUN --device=other.test/class test ! -e /dev/vendor\n";
     let context = node.file("ctx/Dockerfile", dockerfile).parent().unwrap().to_owned();
     let build = ["build", "-t", "with-device", context.to_str().unwrap()];
-    assert!(node.fails(1, &build).contains("--allow device allows it"));
+    assert!(node.fails(1, &build).contains("use --allow device"));
     node.ok(&[&build[..], &["--allow", "device"]].concat());
     assert_eq!(run(&["with-device", "cat", "/size"]), "2\n");
 
@@ -104,7 +104,9 @@ fn devices_are_made_ready_as_their_vendor_says() {
     let file = node.file("compose.yml", compose);
     node.ok(&["compose", "-f", file.to_str().unwrap(), "up", "-d"]);
     let logs = |name: &str| node.ok(&["logs", name]);
-    node.wait_for("both have looked", || logs("p-a-1").lines().count() == 2 && logs("p-b-1").lines().count() == 2);
+    node.wait_for("both containers have listed their devices", || {
+        logs("p-a-1").lines().count() == 2 && logs("p-b-1").lines().count() == 2
+    });
     assert_eq!((logs("p-a-1").as_str(), logs("p-b-1").as_str()), ("gpu1\nvendor\n", "gpu0\ngpu1\n"));
     node.ok(&["compose", "-f", file.to_str().unwrap(), "down"]);
 }

@@ -60,7 +60,7 @@ fn workers_join_run_tasks_and_leave() {
     assert_eq!(first.ok(&["inspect", "-f", "{{.State.Pid}}", "before"]), pid);
     assert!(first.fails(&["swarm", "init"]).contains("already part of a cluster"));
     let expected = ["host1 Ready Active Leader", "host2 Ready Active", "host3 Ready Active"];
-    cluster.wait_for("three nodes", || node_ls(first) == expected);
+    cluster.wait_for("three nodes are ready", || node_ls(first) == expected);
     assert!(first.ok(&["node", "ls"]).contains("ENGINE VERSION"));
     let info = first.ok(&["info"]);
     assert!(info.contains(" Swarm: active") && info.contains("  Nodes: 3") && info.contains("  Managers: 1"), "{info}");
@@ -76,26 +76,28 @@ fn workers_join_run_tasks_and_leave() {
     cluster.start_daemon(2);
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]), before);
     let first = cluster.host(1);
-    cluster.wait_for("it is there again", || cluster.host(2).ok(&["info"]).contains(" Swarm: active"));
+    cluster.wait_for("host2 is active again", || cluster.host(2).ok(&["info"]).contains(" Swarm: active"));
     assert!(cluster.host(2).ok(&["info"]).contains("  Is Manager: false"));
     // When a worker leaves, its tasks are rescheduled and its containers are removed.
     let third = cluster.host(3);
     third.ok(&["swarm", "leave"]);
     cluster.wait_for("host3 is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
-    cluster
-        .wait_for("others run its tasks", || places(first) == ["host1", "host1", "host1", "host2", "host2", "host2"]);
-    cluster.wait_for("it has no container left", || third.ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("host3's tasks are rescheduled", || {
+        places(first) == ["host1", "host1", "host1", "host2", "host2", "host2"]
+    });
+    cluster.wait_for("host3 has no containers left", || third.ok(&["ps", "-aq"]).is_empty());
     first.ok(&["node", "rm", "host3"]);
     assert_eq!(node_ls(first).len(), 2);
     // A node that is force-removed while it is up is locked out immediately.
     let error = first.fails(&["node", "rm", "host2"]);
     assert!(error.contains("is not down"), "{error}");
     first.ok(&["node", "rm", "--force", "host2"]);
-    cluster.wait_for("host2 knows", || cluster.host(2).ok(&["info"]).contains("removed from the cluster"));
+    cluster
+        .wait_for("host2 reports its removal", || cluster.host(2).ok(&["info"]).contains("removed from the cluster"));
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let error = cluster.host(2).fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
     assert!(error.contains("`orca swarm leave --force`") && !error.contains("no manager"), "{error}");
-    cluster.wait_for("host1 runs all", || places(first).len() == 6);
+    cluster.wait_for("host1 runs all tasks", || places(first).len() == 6);
 }
 
 /// Asserts that the settings passed to `swarm init` are in effect.
@@ -107,7 +109,7 @@ fn settings_hold(cluster: &Cluster) {
     first.ok(&["network", "create", "-d", "overlay", "wide"]);
     let subnet = first.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "wide"]);
     assert!(subnet.starts_with("10.99.") && subnet.ends_with("/26\n"), "{subnet}");
-    cluster.wait_for("the port for containers' packets is open", || first.run(&["ss", "-Hlnu"]).contains(":4999 "));
+    cluster.wait_for("the data path port is open", || first.run(&["ss", "-Hlnu"]).contains(":4999 "));
     let one = [
         "service",
         "create",
@@ -124,7 +126,7 @@ fn settings_hold(cluster: &Cluster) {
     ];
     first.ok(&one);
     first.ok(&["service", "update", "-q", "--force", "one"]);
-    cluster.wait_for("nothing is kept of the task before", || {
+    cluster.wait_for("the previous task is dropped from the history", || {
         first.ok(&["service", "ps", "-q", "one"]).lines().count() == 1
     });
     first.ok(&["service", "rm", "one"]);
@@ -147,27 +149,27 @@ fn who_has_not_the_right_token_stays_out() {
     assert!(second.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     second.ok(&["firewall", "deny", "198.51.100.7"]);
     let error = join(token);
-    assert!(error.contains("something of its own") && error.contains("secrets key; firewall rules (1)"), "{error}");
+    assert!(error.contains("has local state") && error.contains("secrets key; firewall rules (1)"), "{error}");
     second.ok(&["secret", "rm", "key"]);
     second.ok(&["firewall", "rm", "198.51.100.7"]);
-    assert!(join("").contains("no join token"));
+    assert!(join("").contains("expected a token that starts with ORCATKN-1-"));
     assert!(join("SWMTKN-1-a-b").contains("Docker Swarm"));
-    assert!(join(&token[..token.len() - 3]).contains("cut off"));
+    assert!(join(&token[..token.len() - 3]).contains("truncated"));
     // A token with the right cluster but the wrong secret.
     let (begin, secret) = token.rsplit_once('-').unwrap();
     let wrong = if secret.ends_with('1') { "2" } else { "1" };
     let error = join(&format!("{begin}-{}{wrong}", &secret[..24]));
-    assert!(error.contains("not valid (any more)"), "{error}");
+    assert!(error.contains("join token is not valid"), "{error}");
     // With another cluster's token, the node sends nothing to a manager that does not match the token.
     second.ok(&["swarm", "init", "--advertise-addr", &second.address()]);
     let other = second.ok(&["swarm", "join-token", "-q", "worker"]);
     second.ok(&["swarm", "leave", "--force"]);
     let error = join(other.trim());
-    assert!(error.contains("not a manager of the cluster that the join token is of"), "{error}");
+    assert!(error.contains("not a manager of the cluster that issued the join token"), "{error}");
     // A token that has been rotated.
     let next = first.ok(&["swarm", "join-token", "-q", "--rotate", "worker"]);
     assert_ne!(next.trim(), token);
-    assert!(join(token).contains("not valid (any more)"));
+    assert!(join(token).contains("join token is not valid"));
     // An address where no manager listens.
     let error = second.fails(&["swarm", "join", "--token", next.trim(), "10.77.0.1:999"]);
     assert!(error.contains("10.77.0.1:999"), "{error}");
@@ -175,9 +177,9 @@ fn who_has_not_the_right_token_stays_out() {
     let project = "services:\n  a: {image: busybox, command: sleep 600, stop_grace_period: 0s, network_mode: none}\n";
     std::fs::write(file.path(), project).unwrap();
     second.ok(&["compose", "-p", "mine", "-f", file.path().to_str().unwrap(), "up", "-d"]);
-    assert!(join(next.trim()).contains("which the cluster does not know: projects mine"));
+    assert!(join(next.trim()).contains("that is not part of the cluster: projects mine"));
     second.ok(&["swarm", "join", "--discard", "--token", next.trim(), &address]);
-    cluster.wait_for("its containers are gone", || second.ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("the discarded containers are removed", || second.ok(&["ps", "-aq"]).is_empty());
     // Random bytes sent to the cluster port do no harm.
     let noise = format!("head -c 100000 /dev/urandom > /dev/tcp/{address}/2377");
     second.run(&["bash", "-c", &format!("{noise}; true")]);
@@ -202,17 +204,17 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
             .filter(|line| line.ends_with("Reachable") || line.ends_with("Leader"))
             .count()
     };
-    cluster.wait_for("three managers", || managers(&cluster, 2) == 3);
+    cluster.wait_for("three managers are reachable", || managers(&cluster, 2) == 3);
     // Any manager accepts commands.
     deploy(cluster.host(3), 4);
-    cluster.wait_for("one task a node", || places(cluster.host(2)) == ["host1", "host2", "host3", "host4"]);
+    cluster.wait_for("each node runs one task", || places(cluster.host(2)) == ["host1", "host2", "host3", "host4"]);
     // When the worker loses power, its task is rescheduled.
     cluster.cut_power(4);
-    let took = cluster.wait_for("the task moves", || {
+    let took = cluster.wait_for("the task is rescheduled", || {
         let places = places(cluster.host(1));
         places.len() == 4 && !places.contains(&"host4".to_owned())
     });
-    eprintln!("a worker's tasks were elsewhere after {} ms", took.as_millis());
+    eprintln!("the worker's tasks were rescheduled after {} ms", took.as_millis());
     // When the leader loses power, the next write still succeeds.
     let first = leader(&cluster, 1).unwrap();
     let other = if first == 1 { 2 } else { 1 };
@@ -221,42 +223,49 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     let late = [&late[..], &["--constraint", "node.hostname==host4", "busybox", "sleep", "600"]].concat();
     let late = cluster.host(other).orca_command(&late).stderr(std::process::Stdio::piped()).spawn().unwrap();
     let late_is_there = || !cluster.host(other).ok(&["service", "ls", "-q", "--filter", "name=late"]).is_empty();
-    cluster.wait_for("it is declared", late_is_there);
+    cluster.wait_for("the service exists", late_is_there);
     cluster.cut_power(first);
     let begin = std::time::Instant::now();
     cluster.host(other).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
-    eprintln!("a write took {} ms after the leader was gone", begin.elapsed().as_millis());
+    eprintln!("a write took {} ms after the leader was lost", begin.elapsed().as_millis());
     assert_ne!(leader(&cluster, other).unwrap(), first);
     // A demotion that would lose the quorum is rejected.
     let needed = cluster.host(other).fails(&["node", "demote", &cluster.host(other).name()]);
-    assert!(needed.contains(&format!("{} (", cluster.host(first).name())) && needed.contains("not answer"), "{needed}");
+    assert!(
+        needed.contains(&format!("{} (", cluster.host(first).name())) && needed.contains("not respond"),
+        "{needed}"
+    );
     // Both nodes return with their previous roles.
     cluster.boot(first);
     cluster.boot(4);
-    cluster.wait_for("all are there again", || {
+    cluster.wait_for("all nodes are ready again", || {
         let nodes = node_ls(cluster.host(other));
         nodes.len() == 4 && nodes.iter().all(|line| line.contains(" Ready ")) && managers(&cluster, other) == 3
     });
     let late = late.wait_with_output().unwrap();
-    assert!(late.status.success(), "it has waited on: {late:?}");
+    assert!(late.status.success(), "service create kept waiting across the failover: {late:?}");
     // A leader that shuts down gracefully transfers leadership, so there is no wait for an election.
     let second = leader(&cluster, other).unwrap();
     let asked = if second == 1 { 2 } else { 1 };
-    let handed = |cluster: &Cluster| cluster.host(second).logged().matches("the lead is handed over").count();
+    let handed = |cluster: &Cluster| cluster.host(second).daemon_log().matches("transferring leadership").count();
     let before = handed(&cluster);
     cluster.stop_daemon(second);
     assert_eq!(handed(&cluster), before + 1);
     cluster.host(asked).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     cluster.start_daemon(second);
-    cluster.wait_for("all are there again", || managers(&cluster, other) == 3);
+    cluster.wait_for("three managers are reachable again", || managers(&cluster, other) == 3);
     // Demote one manager and promote the worker. A manager that is disconnected is reported as down.
     let name = cluster.host(first).name();
     cluster.host(other).ok(&["node", "demote", &name]);
-    assert_eq!(managers(&cluster, other), 2, "it could not be removed yet");
-    cluster.wait_for("it knows", || cluster.host(first).ok(&["info"]).contains("  Is Manager: false"));
+    assert_eq!(managers(&cluster, other), 2, "demote waits until the manager has left the Raft group");
+    cluster.wait_for("the demoted node reports that it is a worker", || {
+        cluster.host(first).ok(&["info"]).contains("  Is Manager: false")
+    });
     cluster.host(other).ok(&["node", "promote", "host4"]);
-    cluster.wait_for("three managers again", || managers(&cluster, other) == 3);
-    cluster.wait_for("it knows", || cluster.host(4).ok(&["info"]).contains("  Is Manager: true"));
+    cluster.wait_for("three managers are reachable again", || managers(&cluster, other) == 3);
+    cluster.wait_for("host4 reports that it is a manager", || {
+        cluster.host(4).ok(&["info"]).contains("  Is Manager: true")
+    });
     cluster.unplug(4);
     cluster
         .wait_for("host4 is down", || node_ls(cluster.host(other)).iter().any(|line| line.starts_with("host4 Down")));
@@ -275,7 +284,7 @@ fn a_drained_node_gives_its_tasks_away() {
     let first = cluster.host(1);
     deploy(first, 4);
     first.ok(&["node", "update", "--availability", "drain", "--label-add", "rack=b", "host2"]);
-    cluster.wait_for("host1 runs all", || places(first) == ["host1"; 4]);
+    cluster.wait_for("host1 runs all tasks", || places(first) == ["host1"; 4]);
     assert!(first.ok(&["node", "ls"]).contains("Drain"));
     let labels = first.ok(&["node", "inspect", "-f", "{{.Spec.Labels.rack}} {{.Spec.Availability}}", "host2"]);
     assert_eq!(labels, "b drain\n");
@@ -288,7 +297,7 @@ fn a_drained_node_gives_its_tasks_away() {
     assert_eq!(plan.matches("host1 -> host2 (host1 has").count(), 2, "{plan}");
     assert_eq!(places(first), ["host1"; 4]);
     first.ok(&["service", "rebalance", "shop_web"]);
-    cluster.wait_for("those that moved have ended", || places(first) == ["host1", "host1", "host2", "host2"]);
+    cluster.wait_for("the moved tasks have stopped on host1", || places(first) == ["host1", "host1", "host2", "host2"]);
     // A paused node keeps its tasks, but gets no new tasks and no replacements.
     let containers = || cluster.host(2).ok(&["ps", "-q"]);
     let before = containers();
@@ -297,19 +306,20 @@ fn a_drained_node_gives_its_tasks_away() {
     assert_eq!((places(first).join(" "), containers()), ("host1 host1 host1 host1 host2 host2".into(), before));
     let again = ["service", "update", "-q", "--force", "--update-parallelism", "0", "--update-monitor", "200ms"];
     first.ok(&[&again[..], &["shop_web"]].concat());
-    cluster.wait_for("host2 is left", || places(first) == ["host1"; 6] && containers().is_empty());
+    cluster.wait_for("host2 has no tasks", || places(first) == ["host1"; 6] && containers().is_empty());
     first.ok(&["node", "update", "--availability", "active", "host2"]);
     // A service returns to the node that holds its volume, however busy that node is.
     let keeper = ["service", "create", "-q", "--name", "keeper", "--network", "none", "--stop-grace-period", "0s"];
     let keeper = [&keeper[..], &["--mount", "type=volume,source=kept,target=/kept"]].concat();
     first.ok(&[&keeper[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
-    cluster.wait_for("managers know of the volume", || first.ok(&["node", "inspect", "host2"]).contains("kept"));
+    cluster
+        .wait_for("the managers have recorded the volume", || first.ok(&["node", "inspect", "host2"]).contains("kept"));
     first.ok(&["service", "rm", "keeper"]);
     let busy = ["service", "create", "-q", "--network", "none", "--replicas", "3", "--stop-grace-period", "0s"];
     first.ok(&[&busy[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
     first.ok(&[&keeper[..], &["busybox", "sleep", "600"]].concat());
     assert_eq!(first.ok(&["service", "ps", "keeper", "--format", "{{.Node}}"]).trim(), "host2");
-    assert!(first.fails(&["service", "rebalance", "keeper"]).contains("its volumes stay on their nodes"));
+    assert!(first.fails(&["service", "rebalance", "keeper"]).contains("it uses node-local volumes"));
     first.ok(&["stack", "rm", "shop"]);
     assert!(first.fails(&["stack", "ps", "shop"]).contains("No such stack"));
 }

@@ -27,7 +27,7 @@ fn nodes_that_move_are_found_again() {
     with_busybox(&cluster);
     let [first, second, third] = [cluster.host(1), cluster.host(2), cluster.host(3)];
     let error = first.fails(&["swarm", "init", "--advertise-addr", "eth9"]);
-    assert!(error.contains("no network interface of that name"), "{error}");
+    assert!(error.contains("or the name of a network interface"), "{error}");
     // Advertise an interface name, which stays valid when the address changes.
     first.ok(&["swarm", "init", "--advertise-addr", "eth0", "--listen-addr", "eth0:2377"]);
     // Use a long heartbeat period so that daemons restarting on a busy machine do not lose their tasks.
@@ -37,9 +37,9 @@ fn nodes_that_move_are_found_again() {
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     third.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
     assert_eq!(address(first, "host2"), "10.77.0.2 10.77.0.2:2377");
-    cluster.wait_for("all are there", || all_are_ready(&cluster, 1));
+    cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
     deploy(first, 3);
-    cluster.wait_for("they run", || places(first).len() == 3);
+    cluster.wait_for("all tasks are running", || places(first).len() == 3);
     let before = third.ok(&["ps", "-q"]);
     // Move one of two managers. There is no quorum without it, so its new address cannot be committed first.
     cluster.kill_daemon(1);
@@ -49,18 +49,20 @@ fn nodes_that_move_are_found_again() {
         cluster.host(2).orca(&["node", "update", "--label-add", "moved=yes", "host1"]).status.success()
     });
     let second = cluster.host(2);
-    cluster.wait_for("it is known there", || address(second, "host1") == "10.77.0.11 10.77.0.11:2377");
-    cluster.wait_for("all are there", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
+    cluster.wait_for("host1's new address is recorded", || address(second, "host1") == "10.77.0.11 10.77.0.11:2377");
+    cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
     // Move a worker by restarting it with `--advertise-addr`.
     cluster.stop_daemon(3);
     cluster.host(3).run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     cluster.hosts[2].args = vec!["--advertise-addr".into(), "10.77.0.33".into()];
     cluster.start_daemon(3);
-    cluster.wait_for("it is known there", || address(cluster.host(1), "host3") == "10.77.0.33");
+    cluster.wait_for("host3's new address is recorded", || address(cluster.host(1), "host3") == "10.77.0.33");
     // Move the only manager while the workers are down. The user supplies the new address by running `swarm join`
     // again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
-    cluster.wait_for("one manager", || !node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable")));
+    cluster.wait_for("only one manager is left", || {
+        !node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable"))
+    });
     cluster.stop_daemon(3);
     cluster.stop_daemon(2);
     cluster.kill_daemon(1);
@@ -71,9 +73,10 @@ fn nodes_that_move_are_found_again() {
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     for host in [cluster.host(3), cluster.host(2)] {
-        cluster.wait_for("it misses its managers", || host.ok(&["info"]).contains("  Error: "));
+        cluster
+            .wait_for("the worker reports that it cannot reach a manager", || host.ok(&["info"]).contains("  Error: "));
         host.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.21"]);
     }
-    cluster.wait_for("all are there", || all_are_ready(&cluster, 1));
-    assert!(cluster.host(3).ok(&["ps", "-q"]).contains(before.trim()), "its container has not noticed");
+    cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
+    assert!(cluster.host(3).ok(&["ps", "-q"]).contains(before.trim()), "the worker's container was not restarted");
 }

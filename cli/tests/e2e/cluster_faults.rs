@@ -13,7 +13,7 @@ fn start(disk: Option<&str>) -> Cluster {
     let mut cluster = Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, disk);
     cluster.form(3, 0);
     let names = |cluster: &Cluster| nodes(cluster, 1).iter().filter(|(_, role)| !role.is_empty()).count();
-    cluster.wait_for("all are managers", || names(&cluster) == 3);
+    cluster.wait_for("all nodes are managers", || names(&cluster) == 3);
     cluster
 }
 
@@ -45,7 +45,7 @@ fn written(cluster: &Cluster, asked: usize) -> String {
 
 /// Waits until all managers report the same leader and the same labels, including `labels`.
 fn agree(cluster: &Cluster, labels: &[&str]) {
-    cluster.wait_for("all agree", || {
+    cluster.wait_for("all managers agree", || {
         let leaders: Vec<_> = (1..=3).map(|asked| leader(cluster, asked)).collect();
         let told: Vec<_> = (1..=3).map(|asked| written(cluster, asked)).collect();
         leaders[0].is_some()
@@ -64,9 +64,9 @@ fn fill_the_disk_of_the_leader(cluster: &Cluster) {
     let is_taken = |asked: usize, label: &str| {
         cluster.host(asked).orca(&["node", "update", "--label-add", label, "host1"]).status.success()
     };
-    cluster.wait_for("a write is taken", || is_taken(others(first)[0], "full=yes"));
+    cluster.wait_for("a write is accepted", || is_taken(others(first)[0], "full=yes"));
     cluster.host(first).free_disk();
-    cluster.wait_for("it takes writes again", || is_taken(first, "free=yes"));
+    cluster.wait_for("the manager with the full disk accepts writes again", || is_taken(first, "free=yes"));
     agree(cluster, &["room", "full", "free"]);
 }
 
@@ -93,7 +93,7 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     cluster.host(first).ok(&[&["service", "create", "-q"], &service[..]].concat());
     let tasks = || cluster.host(second).ok(&["service", "ps", "-q", "--no-trunc", "web"]);
     let before = (pids(), tasks());
-    assert!(before.0.iter().all(|pids| pids.lines().count() == 2), "a task a node: {before:?}");
+    assert!(before.0.iter().all(|pids| pids.lines().count() == 2), "each node runs one task: {before:?}");
     cluster.suspend_daemon(first);
     let begin = Instant::now();
     write(&cluster, second, "meanwhile");
@@ -102,8 +102,9 @@ fn a_leader_that_stands_still_loses_no_write_and_restarts_no_container() {
     cluster.slow(second, Some(256));
     write(&cluster, second, "slow");
     cluster.slow(second, None);
-    cluster.wait_for("users are told why its task stays", || {
-        String::from_utf8_lossy(&cluster.host(second).orca(&["node", "ls"]).stderr).contains("the daemon stands still")
+    cluster.wait_for("node ls explains why the hung node keeps its task", || {
+        String::from_utf8_lossy(&cluster.host(second).orca(&["node", "ls"]).stderr)
+            .contains("the daemon is unresponsive")
     });
     std::thread::sleep(STANDSTILL.saturating_sub(begin.elapsed()));
     cluster.resume_daemon(first);
@@ -121,7 +122,8 @@ fn a_leader_that_is_heard_but_hears_nothing_gives_way() {
     write(&cluster, first, "before");
     cluster.mute(second, first);
     cluster.mute(third, first);
-    cluster.wait_for("another leads", || leader(&cluster, second).is_some_and(|number| number != first));
+    cluster
+        .wait_for("another manager becomes leader", || leader(&cluster, second).is_some_and(|number| number != first));
     write(&cluster, third, "meanwhile");
     cluster.heal();
     write(&cluster, first, "after");
@@ -133,16 +135,16 @@ fn a_leader_that_is_heard_but_hears_nothing_gives_way() {
     write(&cluster, now, "triangle");
     cluster.heal();
     agree(&cluster, &["triangle"]);
-    assert_eq!(leader(&cluster, 1), Some(now), "nobody had a reason to elect");
+    assert_eq!(leader(&cluster, 1), Some(now), "no election took place");
     // An isolated manager accepts no writes, serves no stale reads, and reports why.
     cluster.partition(&[now], &others(now));
-    cluster.wait_for("another leads", || leader(&cluster, one).is_some_and(|number| number != now));
+    cluster.wait_for("another manager becomes leader", || leader(&cluster, one).is_some_and(|number| number != now));
     let alone = cluster.host(now);
     std::thread::scope(|scope| {
         for command in [&["node", "ls"][..], &["node", "update", "--label-add", "lost=yes", "host1"]] {
             scope.spawn(move || {
                 let error = alone.fails(command);
-                assert!(error.contains("the managers have no leader"), "{error}");
+                assert!(error.contains("the cluster has no leader"), "{error}");
             });
         }
     });

@@ -121,9 +121,9 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     let mut cluster = start(4);
     with_busybox(&cluster);
     cluster.form(2, 1);
-    cluster.wait_for("three nodes", || all_are_ready(&cluster, 3));
+    cluster.wait_for("three nodes are ready", || all_are_ready(&cluster, 3));
     deploy(cluster.host(1), 3);
-    cluster.wait_for("they run", || places(cluster.host(1)).len() == 3);
+    cluster.wait_for("all tasks are running", || places(cluster.host(1)).len() == 3);
     let own = |cluster: &Cluster| {
         let id = cluster.host(2).ok(&["ps", "-q", "--filter", "name=shop_web", "--last", "9"]);
         id.lines().map(str::to_owned).collect::<BTreeSet<String>>()
@@ -155,8 +155,9 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     assert!(first.fails(&["swarm", "ca", "--rotate", "--external-ca", &external]).contains("cacert=FILE"));
     first.ok(&["swarm", "ca", "--rotate", "--detach", "--external-ca", &outside.flag()]);
     let abandoned = outside.certificate();
-    cluster
-        .wait_for("managers trust it too", || managers.iter().all(|host| trusted(host) == before.clone() + &abandoned));
+    cluster.wait_for("the managers also trust the external CA", || {
+        managers.iter().all(|host| trusted(host) == before.clone() + &abandoned)
+    });
     drop(outside);
     // If the external CA is unreachable, `swarm init` falls back to the built-in CA and still applies the other flags.
     let (fourth, ca) = (cluster.host(4), tempfile::NamedTempFile::new().unwrap());
@@ -165,16 +166,16 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     let init = ["swarm", "init", "--advertise-addr", "10.77.0.4", "--autolock", "--external-ca", &external];
     let opened = fourth.orca(&init);
     let (said, error) = (String::from_utf8_lossy(&opened.stdout), String::from_utf8_lossy(&opened.stderr));
-    assert!(!opened.status.success() && error.contains("its own CA goes on"), "{opened:?}");
+    assert!(!opened.status.success() && error.contains("still uses its internal CA"), "{opened:?}");
     assert!(said.contains("swarm join --token") && said.contains("ORCAKEY-1-"), "{said}");
     fourth.ok(&["swarm", "leave", "--force"]);
     let join = ["swarm", "join", "--token", token.trim(), &first.address()];
     let error = cluster.host(4).fails(&join);
-    assert!(error.contains(&format!("the external CA at {SIGNER}")), "{error}");
+    assert!(error.contains(&format!("external CA at {SIGNER}")), "{error}");
     first.ok(&["swarm", "ca", "--rotate", "--detach"]);
     let is_replaced = |host: &&Host| trusted(host).starts_with(&before) && !trusted(host).contains(&abandoned);
-    cluster.wait_for("managers trust the next one instead", || managers.iter().all(is_replaced));
-    assert_eq!(cluster.host(2).ok(&["swarm", "ca"]), before, "not over yet");
+    cluster.wait_for("the managers trust the replacement CA instead", || managers.iter().all(is_replaced));
+    assert_eq!(cluster.host(2).ok(&["swarm", "ca"]), before, "the rotation is not complete yet");
     cluster.host(2).ok(&["swarm", "join-token", "--rotate", "-q", "manager"]);
     // A token from before the rotation still works while the rotation is in progress.
     cluster.host(4).ok(&join);
@@ -187,13 +188,13 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     assert!(told.is_empty() || told.contains("host3"), "{told}");
     assert_ne!(after, before);
     // Every node has a certificate from the new CA and trusts only that CA.
-    cluster.wait_for("each trusts the new one only", || {
+    cluster.wait_for("every node trusts only the new CA", || {
         (1..=4).all(|number| place(cluster.host(number))["ca"].as_str() == Some(&*after))
     });
-    cluster.wait_for("four nodes", || all_are_ready(&cluster, 4));
+    cluster.wait_for("four nodes are ready", || all_are_ready(&cluster, 4));
     let now: BTreeSet<String> = (1..=3).map(|number| certificate(cluster.host(number))).collect();
     assert!(certificates.iter().all(|before| !now.contains(before)));
-    assert!(own(&cluster).is_superset(&containers), "no container of a node that was there has noticed");
+    assert!(own(&cluster).is_superset(&containers), "no container on a running node was restarted");
     says("after");
     drop(echo.stdin.take());
     assert!(echo.wait().unwrap().success());
@@ -206,17 +207,20 @@ fn another_ca_takes_over_and_nothing_stands_still() {
     let half = certificate(cluster.host(3));
     (1..=3).for_each(|number| cluster.start_daemon(number));
     let first = cluster.host(1);
-    cluster.wait_for("managers lead again", || node_ls(first).len() == 4);
+    cluster.wait_for("the managers have a leader again", || node_ls(first).len() == 4);
     first.ok(&["node", "rm", "--force", "host4"]);
-    cluster.wait_for("all are there again", || all_are_ready(&cluster, 3) && certificate(cluster.host(3)) != half);
+    cluster.wait_for("all nodes are ready and host3 has renewed its certificate", || {
+        all_are_ready(&cluster, 3) && certificate(cluster.host(3)) != half
+    });
     assert_eq!(first.ok(&["swarm", "ca"]), *after);
     // A node that was removed in the meantime cannot rejoin, and tokens from before the rotation are invalid.
     cluster.start_daemon(4);
     let (first, fourth) = (cluster.host(1), cluster.host(4));
-    cluster.wait_for("it knows", || fourth.ok(&["info"]).contains("certificate has ended"));
+    cluster
+        .wait_for("host4 reports its expired certificate", || fourth.ok(&["info"]).contains("certificate has expired"));
     fourth.ok(&["swarm", "leave", "--force"]);
     let error = fourth.fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
-    assert!(error.contains("not a manager of the cluster that the join token is of"), "{error}");
+    assert!(error.contains("not a manager of the cluster that issued the join token"), "{error}");
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     fourth.ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
 }

@@ -53,7 +53,7 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     // `orca plan` reports which nodes would download how many bytes.
     let file = stack(3);
     let plan = ["plan", "--stack", "shop", "-f", file.path().to_str().unwrap(), "--format", "json"];
-    cluster.wait_for("the others know what they would fetch", || {
+    cluster.wait_for("the plan lists downloads for both workers", || {
         let output = cluster.host(1).orca(&plan);
         let told = serde_json::from_slice(&output.stdout).unwrap_or(serde_json::Value::Null);
         let images = told["images"].as_array().cloned().unwrap_or_default();
@@ -67,7 +67,7 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     let digest = |host: &Host| host.ok(&["ps", "--no-trunc", "--format", "{{.Image}}"]).trim().to_owned();
     let image = digest(cluster.host(1));
     assert!(image.starts_with("busybox:latest@sha256:"), "{image}");
-    assert!(cluster.hosts.iter().all(|host| digest(host) == image), "the same everywhere");
+    assert!(cluster.hosts.iter().all(|host| digest(host) == image), "all nodes run the same digest");
     assert_eq!(cluster.host(3).ok(&["ps", "--format", "{{.Image}}"]), "busybox:latest\n");
     // Nodes serve content by digest, including ranges, to any node. They resolve tags only for managers.
     let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
@@ -106,7 +106,7 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     assert!(all.iter().all(|found| *found == next), "{all:?}");
     // A node that was removed from the cluster is denied access.
     first.ok(&["node", "rm", "--force", "host3"]);
-    cluster.wait_for("it is shut out", || ask(third, second, &blob, &[]).starts_with("403 "));
+    cluster.wait_for("the removed node is denied access", || ask(third, second, &blob, &[]).starts_with("403 "));
 }
 
 /// Checks that an image can be copied between two nodes through a manager, which keeps no copy.
@@ -142,10 +142,10 @@ fn what_is_published_outlives_the_node_that_made_it() {
     let (second, worker) = (cluster.host(2), cluster.host(4));
     second.ok(&["tag", "busybox", name]);
     // Nodes discover each other shortly after joining, so retry the push.
-    cluster.wait_for("all managers have it", || {
+    cluster.wait_for("all managers have the image", || {
         let output = second.orca(&["push", name]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).contains("3 of 3 managers have it")
+        String::from_utf8_lossy(&output.stdout).contains("3 of 3 managers have the image")
     });
     let late = "registry.orca/team/late:1";
     second.ok(&["image", "copy", "docker-daemon:busybox", late]);
@@ -157,7 +157,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
     worker.ok(&["pull", both]);
     let own = image::manifest::Platform::host().architecture;
     assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), own);
-    assert!(!has_both(worker, both) && has_both(cluster.host(1), both), "a worker has its own platform");
+    assert!(!has_both(worker, both) && has_both(cluster.host(1), both), "a worker has only its native platform");
     // Builds and remote inspection can still find the other platform.
     let other = if own == "arm64" { "amd64" } else { "arm64" };
     let (platform, file) = (format!("linux/{other}"), format!("FROM {both}\n"));
@@ -172,21 +172,21 @@ fn what_is_published_outlives_the_node_that_made_it() {
     cluster.host(1).ok(&["manifest", "create", "--amend", list, name]);
     cluster.host(1).ok(&["manifest", "push", "--purge", list]);
     worker.ok(&["pull", list]);
-    assert!(worker.fails(&["pull", "registry.orca/team/other"]).contains("no manager knows it"));
+    assert!(worker.fails(&["pull", "registry.orca/team/other"]).contains("no manager has this image"));
     assert!(cluster.host(1).ok(&["image", "prune", "-af"]).contains("Total reclaimed"));
     cluster.cut_power(2);
     let worker = cluster.host(4);
     worker.ok(&["pull", name]);
     assert_eq!(worker.ok(&["run", "--rm", "--network", "none", name, "echo", "here"]), "here\n");
     worker.ok(&["tag", name, "registry.orca/team/mine"]);
-    assert!(worker.fails(&["push", "registry.orca/team/mine"]).contains("push at one of them"));
+    assert!(worker.fails(&["push", "registry.orca/team/mine"]).contains("push from a manager"));
     // A newly promoted manager receives all images. An image removed on one manager is removed on all.
     cluster.host(1).ok(&["node", "promote", "host4"]);
     let has = |number: usize| cluster.host(number).ok(&["images", "--format", "{{.Repository}}"]).contains("team/late");
-    cluster.wait_for("the new manager has what it never pulled", || has(4) && has_both(cluster.host(4), both));
+    cluster.wait_for("the new manager has images that it never pulled", || has(4) && has_both(cluster.host(4), both));
     cluster.host(1).ok(&["rmi", late]);
-    cluster.wait_for("no manager has it", || !has(1) && !has(3) && !has(4));
-    assert!(cluster.host(3).fails(&["pull", late]).contains("no manager knows it"));
+    cluster.wait_for("no manager has the image", || !has(1) && !has(3) && !has(4));
+    assert!(cluster.host(3).fails(&["pull", late]).contains("no manager has this image"));
 }
 
 /// The registry is reachable only from the first node and requires a login.
@@ -225,7 +225,7 @@ fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() 
     let before = running(first);
     assert!(before.contains("@sha256:"), "{before}");
     first.ok(&["node", "update", "--availability", "active", "host2"]);
-    cluster.wait_for("it is pushed", || as_ana(&["push", "-q", name]).0);
+    cluster.wait_for("the image is pushed", || as_ana(&["push", "-q", name]).0);
     // The second node fetches the digest that the service was pinned to before the push. The existing task keeps
     // running.
     deploy(2);
@@ -233,7 +233,7 @@ fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() 
     assert_eq!(running(cluster.host(2)).split(' ').nth(1), before.split(' ').nth(1));
 
     first.ok(&["stack", "rm", "shop"]);
-    cluster.wait_for("no node has it", || {
+    cluster.wait_for("no node has the image", || {
         cluster.hosts.iter().all(|host| {
             host.ok(&["image", "prune", "-af"]);
             host.ok(&["images", "-aq"]).is_empty()
@@ -266,7 +266,9 @@ fn a_node_whose_disk_lies_is_passed_over() {
         cluster.host(1).ok(&["node", "update", "--availability", "drain", host]);
     }
     // Make sure that the node with the intact copy is reachable before the task is created.
-    cluster.wait_for("the right node is known", || ask(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 "));
+    cluster.wait_for("the node with the intact copy responds", || {
+        ask(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 ")
+    });
     deploy(&cluster, 1);
     assert_eq!(places(cluster.host(1)), ["host3"]);
 }

@@ -63,7 +63,7 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "manager"]);
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), &first]);
     }
-    cluster.wait_for("three managers", || managers(&cluster, 2) == 3);
+    cluster.wait_for("three managers are reachable", || managers(&cluster, 2) == 3);
     // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
     assert!(snapshot.exists() && has(cluster.host(2), "early"));
@@ -72,22 +72,24 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
     let name = cluster.host(led).name();
     cluster.host(led).ok(&["node", "demote", &name]);
     let other = led % 3 + 1;
-    cluster.wait_for("another one leads", || leader(&cluster, other).is_some_and(|now| now != led));
-    cluster.wait_for("it knows", || cluster.host(led).ok(&["info"]).contains("  Is Manager: false"));
+    cluster.wait_for("another manager becomes leader", || leader(&cluster, other).is_some_and(|now| now != led));
+    cluster.wait_for("the demoted node reports that it is a worker", || {
+        cluster.host(led).ok(&["info"]).contains("  Is Manager: false")
+    });
     write(cluster.host(other), "without");
     cluster.host(other).ok(&["node", "promote", &name]);
-    cluster.wait_for("three managers again", || managers(&cluster, other) == 3);
-    cluster.wait_for("it is up to date", || has(cluster.host(led), "without"));
+    cluster.wait_for("three managers are reachable again", || managers(&cluster, other) == 3);
+    cluster.wait_for("the promoted manager has caught up", || has(cluster.host(led), "without"));
     // A manager returns without its Raft data. It catches up while the others stay available.
     cluster.cut_power(led);
     std::fs::remove_dir_all(cluster.host(led).data_dir().join("raft")).unwrap();
     write(cluster.host(other), "meanwhile");
     cluster.boot(led);
-    cluster.wait_for("it is a manager again", || {
+    cluster.wait_for("the wiped manager has rejoined and caught up", || {
         managers(&cluster, other) == 3 && node_ls(cluster.host(other)).len() == 3 && has(cluster.host(led), "meanwhile")
     });
     write(cluster.host(led), "after");
-    cluster.wait_for("all have it", || (1..=3).all(|number| has(cluster.host(number), "after")));
+    cluster.wait_for("all managers have the label", || (1..=3).all(|number| has(cluster.host(number), "after")));
     // A manager returns with an old copy of its disk, which lacks entries that it has acknowledged.
     let data = cluster.host(led).data_dir();
     let (now, before) = (data.join("raft"), data.join("yesterday"));
@@ -100,7 +102,7 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
     std::fs::rename(&before, &now).unwrap();
     cluster.start_daemon(led);
     write(cluster.host(other), "today");
-    cluster.wait_for("it has everything again", || {
+    cluster.wait_for("the stale manager has caught up", || {
         let told = cluster.host(other).orca(&["swarm", "verify"]);
         told.status.success() && String::from_utf8_lossy(&told.stdout).lines().count() == 4
     });
@@ -111,23 +113,25 @@ fn managers_come_late_go_and_come_back_without_their_disk() {
 fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
     let mut cluster = start(4);
     cluster.form(3, 1);
-    cluster.wait_for("three managers", || managers(&cluster, 3) == 3);
-    cluster.wait_for("all know the worker", || cluster.host(3).orca(&["swarm", "verify"]).status.success());
+    cluster.wait_for("three managers are reachable", || managers(&cluster, 3) == 3);
+    cluster.wait_for("all managers have recorded the worker", || {
+        cluster.host(3).orca(&["swarm", "verify"]).status.success()
+    });
     cluster.stop_daemon(3);
     let first = cluster.host(1);
     first.ok(&["node", "promote", "host4"]);
-    cluster.wait_for("it is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
+    cluster.wait_for("host4 is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
     first.ok(&["node", "demote", "host1"]);
-    cluster.wait_for("two are left that answer", || managers(&cluster, 4) == 2);
+    cluster.wait_for("two managers are reachable", || managers(&cluster, 4) == 2);
     // Restart host2, which transfers leadership on shutdown, until host4 is the leader.
     while leader(&cluster, 4) != Some(4) {
         cluster.stop_daemon(2);
         cluster.start_daemon(2);
-        cluster.wait_for("both answer", || managers(&cluster, 4) == 2);
+        cluster.wait_for("both managers are reachable", || managers(&cluster, 4) == 2);
     }
     write(cluster.host(4), "meanwhile");
     cluster.start_daemon(3);
-    cluster.wait_for("it is heard", || managers(&cluster, 4) == 3);
+    cluster.wait_for("host3 is reachable again", || managers(&cluster, 4) == 3);
     assert!(has(cluster.host(3), "meanwhile"));
 }
 
@@ -137,9 +141,9 @@ fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
 fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
     let mut cluster = start(2);
     cluster.form(2, 0);
-    cluster.wait_for("two managers", || managers(&cluster, 2) == 2);
+    cluster.wait_for("two managers are reachable", || managers(&cluster, 2) == 2);
     let (first, second) = (cluster.host(1), cluster.host(2));
-    cluster.wait_for("both know where both are", || {
+    cluster.wait_for("both managers list both addresses", || {
         [first, second].iter().all(|host| host.ok(&["info"]).matches(":2377").count() >= 2)
     });
     let led = leader(&cluster, 1).unwrap();
@@ -149,7 +153,7 @@ fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
     write(other, "alone");
     // Its agent may have sent one last heartbeat while leaving, so the status can lag.
-    cluster.wait_for("it is down", || node_ls(other).contains(&format!("host{led} Down Active")));
+    cluster.wait_for("the node that left is down", || node_ls(other).contains(&format!("host{led} Down Active")));
 }
 
 /// Returns a host's TLS identity.
@@ -172,7 +176,7 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     let own = api::identity::NodeKey::from_pem(&worker.key).unwrap().public;
     let config = std::sync::Arc::new(worker.client().unwrap());
     let address = format!("{manager}:2377").parse().unwrap();
-    let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let denied = |status: tonic::Status, reason: &str| {
         assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
         assert!(status.message().contains(reason), "{status}");
@@ -182,13 +186,13 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     // Pretend to forward the request on behalf of a manager.
     let mut request = tonic::Request::new(GetClusterRequest {});
     request.metadata_mut().insert("orca-on-behalf-of", of_manager.parse().unwrap());
-    denied(control.get_cluster(request).await.unwrap_err(), "only managers ask on behalf");
+    denied(control.get_cluster(request).await.unwrap_err(), "only managers can forward requests");
     let mut membership = MembershipClient::new(channel.clone());
     let enlist = EnlistRequest { raft: 7, address: "10.77.0.2:2377".into() };
     denied(membership.enlist(enlist).await.unwrap_err(), "not for a worker");
     let other = model::NodeId::from_random(7).to_string();
     let issue = IssueRequest { node: other, public_key: own, ..IssueRequest::default() };
-    denied(membership.issue(issue).await.unwrap_err(), "for itself only");
+    denied(membership.issue(issue).await.unwrap_err(), "only request certificates for itself");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
     denied(vote.unwrap_err(), "not for a worker");
     // A session in another node's name would receive that node's secrets.
@@ -197,7 +201,7 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     let hello = Hello { protocol: api::protocol::SESSION.lowest, node, description, ..Hello::default() };
     let hello = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
     let session = DispatcherClient::new(channel).session(tokio_stream::once(hello)).await;
-    denied(session.unwrap_err(), "the certificate is not of node");
+    denied(session.unwrap_err(), "the certificate does not belong to node");
 }
 
 /// Asserts that a token holder cannot join as an existing node, whose ID and public key are not secret.
@@ -205,7 +209,7 @@ async fn supplant(token: &str, manager: &str, victim: api::tls::Identity) {
     let token: model::JoinToken = token.trim().parse().unwrap();
     let (config, address) =
         (api::tls::stranger(token.digest).unwrap().into(), format!("{manager}:2377").parse().unwrap());
-    let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let request = api::swarm::IssueRequest {
         secret: token.secret.reveal().to_vec(),
         node: api::identity::peer(&api::identity::certificate(&victim.cert).unwrap()).unwrap().node.to_string(),
@@ -224,7 +228,7 @@ fn noise_on_every_port_harms_nobody() {
     cluster.form(1, 1);
     let first = cluster.host(1);
     deploy(first, 2);
-    cluster.wait_for("a task a node", || places(first) == ["host1", "host2"]);
+    cluster.wait_for("each node runs one task", || places(first) == ["host1", "host2"]);
     let address = first.address();
     let script = format!(
         "trap '' PIPE; for i in 1 2 3 4 5 6 7 8; do head -c 60000 /dev/urandom > /dev/tcp/{address}/2377; \
@@ -242,12 +246,12 @@ fn noise_on_every_port_harms_nobody() {
         let _ = stream.write_all(begin).and_then(|()| stream.write_all(&noise));
     }
     assert_eq!(node_ls(first), ["host1 Ready Active Leader", "host2 Ready Active"]);
-    assert_eq!(places(first), ["host1", "host2"], "nothing was started again");
+    assert_eq!(places(first), ["host1", "host2"], "no task was restarted");
     let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     // A worker's certificate authorizes only worker calls.
     let (worker, shown) = (identity(cluster.host(2)), identity(first));
     let certificate: String = shown.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
-    cluster.host(2).on_its_network(|| {
+    cluster.host(2).in_netns(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(forge(worker, address.clone(), certificate));
         runtime.block_on(supplant(&token, &address, shown));
@@ -256,21 +260,21 @@ fn noise_on_every_port_harms_nobody() {
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
     // A manager's certificate loses its rights on demotion, even on a stream that was opened earlier.
     first.ok(&["node", "promote", "host2"]);
-    cluster.wait_for("two managers", || managers(&cluster, 1) == 2);
+    cluster.wait_for("two managers are reachable", || managers(&cluster, 1) == 2);
     let manager = identity(cluster.host(2));
     let demote = || {
         first.ok(&["node", "demote", "host2"]);
-        cluster.wait_for("one manager", || node_ls(first) == ["host1 Ready Active Leader", "host2 Ready Active"]);
+        cluster.wait_for("only one manager is left", || {
+            node_ls(first) == ["host1 Ready Active Leader", "host2 Ready Active"]
+        });
     };
-    cluster
-        .host(2)
-        .on_its_network(|| tokio::runtime::Runtime::new().unwrap().block_on(outstay(manager, &address, demote)));
+    cluster.host(2).in_netns(|| tokio::runtime::Runtime::new().unwrap().block_on(outstay(manager, &address, demote)));
 }
 
 /// Opens a Raft append stream as a manager, and asserts that the stream is denied after `demote` runs.
 async fn outstay(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
     let (config, address) = (manager.client().unwrap().into(), format!("{other}:2377").parse().unwrap());
-    let channel = api::remote::connect_manager(address, config, crate::hosts::PATIENCE).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let (sender, messages) = futures::channel::mpsc::unbounded();
     let mut client = api::swarm::raft_client::RaftClient::new(channel);
     let mut answers = client.appends(messages).await.unwrap().into_inner();

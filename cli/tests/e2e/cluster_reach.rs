@@ -49,9 +49,11 @@ fn a_container_is_reached_from_every_manager() {
     with_busybox(&cluster);
     cluster.form(2, 1);
     let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
-    cluster.wait_for("two managers", || node_ls(first).iter().any(|line| line == "host2 Ready Active Reachable"));
+    cluster.wait_for("two managers are reachable", || {
+        node_ls(first).iter().any(|line| line == "host2 Ready Active Reachable")
+    });
     deploy(first);
-    cluster.wait_for("a task a node", || places(first) == ["host1", "host2", "host3"]);
+    cluster.wait_for("each node runs one task", || places(first) == ["host1", "host2", "host3"]);
     let (name, task) = task_on(first, "host3");
     // `exec` passes exit codes and streams, both from the leader and from another manager.
     first.ok(&["exec", &name, "sh", "-c", "echo mark > /mark"]);
@@ -115,10 +117,10 @@ fn a_container_is_reached_from_every_manager() {
     // As on the local node, an exec process gets EOF on stdin when its client disconnects.
     let mut client = second.orca_command(&["exec", "-i", &name, "cat"]);
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-    cluster.wait_for("it runs", || first.ok(&["top", &name]).contains(" cat"));
+    cluster.wait_for("the exec process is running", || first.ok(&["top", &name]).contains(" cat"));
     client.kill().unwrap();
     client.wait().unwrap();
-    cluster.wait_for("it has ended too", || !first.ok(&["top", &name]).contains(" cat"));
+    cluster.wait_for("the exec process has exited", || !first.ok(&["top", &name]).contains(" cat"));
     // `logs -f` and `attach` stream until the container exits.
     let mut follower = spawn(second, &["logs", "-f", &name]);
     let mut begin = [0; 6];
@@ -126,7 +128,7 @@ fn a_container_is_reached_from_every_manager() {
     assert_eq!(&begin, b"begin\n");
     let attached = spawn(first, &["attach", "--no-stdin", &name]);
     let attaches = ["events", "--since", "10m", "--until", "0s", "--filter", "event=attach"];
-    cluster.wait_for("it is attached to", || first.ok(&attaches).contains("node=host3"));
+    cluster.wait_for("the client has attached", || first.ok(&attaches).contains("node=host3"));
     first.ok(&["exec", &name, "touch", "/stop"]);
     assert_eq!(ended(follower), (Some(0), "end\n".into(), String::new()));
     assert_eq!(ended(attached), (Some(0), "end\n".into(), String::new()));
@@ -141,11 +143,11 @@ fn a_container_is_reached_from_every_manager() {
     let follower = follower.stdout(told.reopen().unwrap()).stderr(Stdio::piped()).spawn().unwrap();
     let lines =
         || -> Vec<String> { std::fs::read_to_string(told.path()).unwrap().lines().map(str::to_owned).collect() };
-    cluster.wait_for("what was there is told", || lines().len() == 3);
+    cluster.wait_for("the existing log lines are printed", || lines().len() == 3);
     assert_eq!(lines()[2], format!("{name}@host3    | end"));
     first.ok(&["service", "scale", "-d", "shop_web=5"]);
     let later = |slot: &str| lines()[3..].iter().any(|line| line.starts_with(slot) && line.ends_with("    | begin"));
-    cluster.wait_for("what begins later is told", || {
+    cluster.wait_for("the logs of the new tasks are printed", || {
         ["shop_web.4@host", "shop_web.5@host"].iter().all(|slot| later(slot))
     });
     first.ok(&["stack", "rm", "shop"]);
@@ -158,7 +160,7 @@ fn a_node_that_is_gone_is_said_to_be() {
     with_busybox(&cluster);
     cluster.form(1, 2);
     deploy(cluster.host(1));
-    cluster.wait_for("a task a node", || places(cluster.host(1)) == ["host1", "host2", "host3"]);
+    cluster.wait_for("each node runs one task", || places(cluster.host(1)) == ["host1", "host2", "host3"]);
     let (_, lost) = task_on(cluster.host(1), "host3");
     let (other, _) = task_on(cluster.host(1), "host2");
     let stays = spawn(cluster.host(1), &["exec", &lost, "sleep", "600"]);
@@ -169,37 +171,37 @@ fn a_node_that_is_gone_is_said_to_be() {
     let mut follower =
         cluster.host(1).orca_command(&["service", "logs", "-f", "--tail", "0", "--no-task-ids", "shop_web"]);
     let follower = follower.stdout(lines.reopen().unwrap()).stderr(Stdio::piped()).spawn().unwrap();
-    cluster.wait_for("it runs", || cluster.host(1).ok(&["top", &lost]).contains("sleep 600"));
+    cluster.wait_for("the exec process is running", || cluster.host(1).ok(&["top", &lost]).contains("sleep 600"));
     cluster.cut_power(3);
     let first = cluster.host(1);
     let error = first.fails(&["exec", &lost, "true"]);
-    assert!(error.contains("node host3 does not answer") || error.contains("node host3 is down"), "{error}");
+    assert!(error.contains("node host3 is not responding") || error.contains("node host3 is down"), "{error}");
     let (code, _, error) = ended(stays);
     assert!(code == Some(1) && error.contains("node host3"), "{code:?} {error}");
-    cluster.wait_for("it is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
+    cluster.wait_for("host3 is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
     let down = first.ok(&["events", "--since", "10m", "--until", "0s", "--filter", "node=host3"]);
     assert!(down.contains("node update") && down.contains("state.new=down"), "{down}");
-    cluster.wait_for("others have its task", || {
+    cluster.wait_for("host3's task is rescheduled", || {
         let why = first.ok(&["why", "host3"]);
-        why.contains("Node host3 (worker) is down since") && why.contains(" went to host")
+        why.contains("Node host3 (worker) is down:") && why.contains(" moved to host")
     });
     let begin = std::time::Instant::now();
     let error = first.fails(&["logs", "-f", &lost]);
     assert!(error.contains("node host3 is down"), "{error}");
-    assert!(begin.elapsed().as_secs() < 3, "nobody waits for what is known to be down");
+    assert!(begin.elapsed().as_secs() < 3, "a call to a node that is down fails without waiting");
     // If only the daemon restarts, the next call waits for it to reconnect.
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
     let first = cluster.host(1);
     assert_eq!(first.ok(&["exec", &other, "echo", "there"]), "there\n");
     let has_told = |node: &str| std::fs::read_to_string(told.path()).unwrap().contains(node);
-    cluster.wait_for("its events are there again", || has_told("node=host2"));
+    cluster.wait_for("events from host2 arrive again", || has_told("node=host2"));
     events.kill().unwrap();
     let warned = ended(events).2;
     assert!(warned.contains("node host3 is missing"), "{warned}");
     // `service logs -f` also warns about the lost node, and prints the logs of the replacement task.
     let lines = || std::fs::read_to_string(lines.path()).unwrap();
-    cluster.wait_for("the next task's lines are there", || lines().ends_with("    | begin\n"));
+    cluster.wait_for("the replacement task's logs are printed", || lines().ends_with("    | begin\n"));
     assert!(lines().starts_with("shop_web.") && lines().lines().count() == 1, "{}", lines());
     first.ok(&["stack", "rm", "shop"]);
     let (code, _, warned) = ended(follower);

@@ -58,7 +58,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     host.ok(&far.split_whitespace().chain([web]).collect::<Vec<_>>());
     let ask = ask.replace("web", "far");
     second.ok(&["run", "-d", "--name", "client", "--network", "across", "busybox", "sh", "-c", &ask]);
-    cluster.wait_for("they answer", || answers(host) > 5 && answers(second) > 5);
+    cluster.wait_for("both servers respond", || answers(host) > 5 && answers(second) > 5);
     // The first requests may have been sent before the client's node had a route.
     let lost_across = || second.ok(&["logs", "client"]).matches("lost").count();
     let lost_at_first = lost_across();
@@ -87,7 +87,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
     write_program(&next, script.as_bytes());
     let error = refused(&next);
-    assert!(error.contains("did not come up") && error.contains("no such luck"), "{error}");
+    assert!(error.contains("failed to start") && error.contains("no such luck"), "{error}");
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers.clone(), daemon.clone()));
     assert_eq!(std::fs::read(&program).unwrap().len(), std::fs::read(real).unwrap().len());
     // Appending bytes to the binary makes it count as a new version.
@@ -100,21 +100,21 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("Upgraded from orca "));
     assert!(std::fs::read(&program).unwrap() == bytes);
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers, daemon.clone()));
-    cluster.wait_for("netd is of the new program", || {
+    cluster.wait_for("netd runs the new binary", || {
         let now = pid(host, "[n]etd --run-dir");
         let same = format!("test /proc/{now}/exe -ef /proc/{daemon}/exe && echo same");
         now != netd && host.command("sh").args(["-c", &same]).output().unwrap().stdout == b"same\n"
     });
     let before = (answers(host), answers(second));
-    cluster.wait_for("they go on answering", || answers(host) > before.0 + 5 && answers(second) > before.1 + 5);
-    assert_eq!(lost_across(), lost_at_first, "every question across the mesh was answered");
+    cluster.wait_for("both servers keep responding", || answers(host) > before.0 + 5 && answers(second) > before.1 + 5);
+    assert_eq!(lost_across(), lost_at_first, "no request across the overlay network was lost");
     second.ok(&["rm", "-f", "client"]);
-    assert!(!host.ok(&["logs", "client"]).contains("lost"), "every question was answered");
+    assert!(!host.ok(&["logs", "client"]).contains("lost"), "no local request was lost");
     let tally = clients.end();
     assert!(tally.answered > 100 && tally.lost.is_empty(), "{:?}", tally.lost);
     host.ok(&["rm", "-f", "web", "client"]);
     let zombies = format!("ps -o stat= --ppid {daemon} | grep -c Z || true");
-    cluster.wait_for("no trace of its shims is left", || host.run(&["sh", "-c", &zombies]).trim() == "0");
+    cluster.wait_for("the daemon has reaped its shims", || host.run(&["sh", "-c", &zombies]).trim() == "0");
 }
 
 fn write(host: &Host, label: &str) {
@@ -148,7 +148,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     cluster.add(&[]);
     with_busybox(&cluster);
     cluster.form(3, 0);
-    cluster.wait_for("three managers", || managers(&cluster, 1) == 3);
+    cluster.wait_for("three managers are reachable", || managers(&cluster, 1) == 3);
     // A node whose import needs a feature that older managers lack cannot join, and keeps its local state.
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -160,7 +160,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     let container = fourth.ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]);
     assert_eq!(level(cluster.host(2)), "0");
     let external = ["swarm", "ca", "--rotate", "--external-ca", "protocol=cfssl,url=https://10.77.0.9"];
-    assert!(cluster.host(2).fails(&external).contains("not all managers know of external CAs yet"));
+    assert!(cluster.host(2).fails(&external).contains("not all managers support external CAs yet"));
     let mut labels = Vec::new();
     for (turn, number) in [2, 3, 1].into_iter().enumerate() {
         for asked in 1..=3 {
@@ -169,7 +169,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
         }
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
         let error = cluster.host(4).fails(&["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"]);
-        assert!(error.contains("import approvals, which not all managers know yet"), "{error}");
+        assert!(error.contains("import approvals, which not all managers support yet"), "{error}");
         // Keep writing through another manager during the restart.
         let other = cluster.host(number % 3 + 1);
         let mut writer = Command::new("sh");
@@ -177,7 +177,7 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
         let writer =
             writer.env("ORCA_HOST", other.socket()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         restart_as_this_release(&mut cluster, number);
-        cluster.wait_for("three managers", || managers(&cluster, number) == 3);
+        cluster.wait_for("three managers are reachable", || managers(&cluster, number) == 3);
         let written = writer.wait_with_output().unwrap();
         assert!(written.status.success(), "{written:?}");
         labels.extend(String::from_utf8_lossy(&written.stdout).lines().map(str::to_owned));
@@ -186,11 +186,11 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let join = ["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"];
-    cluster.wait_for("the level is raised", || level(first) == api::levels::LEVEL.to_string());
+    cluster.wait_for("the feature level is raised", || level(first) == api::levels::LEVEL.to_string());
     let id = crate::security::import::requested_id(&cluster.host(4).fails(&join));
     cluster.host(2).ok(&["swarm", "import", "approve", "--yes", &id]);
     cluster.host(4).ok(&join);
-    cluster.wait_for("its project is the cluster's", || first.ok(&["service", "ls"]).contains("mine"));
+    cluster.wait_for("the project is imported into the cluster", || first.ok(&["service", "ls"]).contains("mine"));
     assert!(first.ok(&["secret", "ls"]).contains(" key "));
     assert_eq!(first.ok(&["firewall", "ls", "--format", "{{.Source}} {{.Node}}"]), "198.51.100.7/32 host4\n");
     write(first, "last");
@@ -255,7 +255,9 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
         let host = cluster.host(asked);
         let ready = || node_ls(host).iter().filter(|line| line.contains(" Ready ")).count();
         let answer = || host.orca(&["swarm", "verify"]).status.success();
-        cluster.wait_for("all are there, and agree", || managers(cluster, asked) == 3 && ready() == 4 && answer());
+        cluster.wait_for("all nodes are ready and the managers agree", || {
+            managers(cluster, asked) == 3 && ready() == 4 && answer()
+        });
     };
     let upgrade = |cluster: &mut Cluster, number: usize| {
         restart_as_this_release(cluster, number);
@@ -263,20 +265,20 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     };
     let runs = |cluster: &Cluster, counts: [usize; 2]| {
         let now = || ["one", "two"].map(|name| running(cluster, name).len());
-        cluster.wait_for(&format!("{counts:?} of the two releases run"), || now() == counts);
+        cluster.wait_for(&format!("the two releases have {counts:?} tasks running"), || now() == counts);
     };
     whole(&cluster, 1);
     release(cluster.host(1), dir.path(), "one");
     assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4"]);
     // The leader still runs the older version. Feature level 1 cannot unset a variable.
     upgrade(&mut cluster, 2);
-    let (second, warning) = (cluster.host(2), "service shop_web keeps what its image says of HAS_NO_VALUE");
+    let (second, warning) = (cluster.host(2), "service shop_web keeps the image's value of HAS_NO_VALUE");
     let said = release(second, dir.path(), "two");
     assert_eq!(said.matches(warning).count(), 1, "{said}");
     let create = "service create -d --name idle --replicas 0 --network none -e HAS_NO_VALUE busybox";
     let output = second.orca(&create.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("service idle keeps what its image says"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("service idle keeps the image's value"), "{output:?}");
     second.ok(&["service", "scale", "shop_web=5"]);
     runs(&cluster, [0, 5]);
     second.ok(&["stack", "rollback", "shop", "1"]);
@@ -295,7 +297,7 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     let processes = running(&cluster, "one");
     upgrade(&mut cluster, 3);
     let second = cluster.host(2);
-    cluster.wait_for("the level goes up", || level(second) == api::levels::LEVEL.to_string());
+    cluster.wait_for("the feature level is raised", || level(second) == api::levels::LEVEL.to_string());
     assert_eq!(running(&cluster, "one"), processes);
     let said = release(second, dir.path(), "two");
     assert!(!said.contains(warning), "{said}");

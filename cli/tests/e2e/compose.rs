@@ -38,7 +38,7 @@ fn an_application_comes_up_balances_and_keeps_its_data() {
     let mut tasks = std::collections::BTreeSet::new();
     let mut last = 0;
     for _ in 0..40 {
-        let page = node.get("http://127.0.0.1:8080/").expect("the page answers");
+        let page = node.get("http://127.0.0.1:8080/").expect("the page is served");
         tasks.insert(page.lines().next().unwrap().to_owned());
         last = visits(&page);
     }
@@ -49,7 +49,7 @@ fn an_application_comes_up_balances_and_keeps_its_data() {
     assert_eq!(names.lines().count(), 3, "{names}");
     let before = node.ok(&["compose", "-f", file, "ps", "-q"]);
     node.ok(&["up", "-d", "-f", file]);
-    assert_eq!(node.ok(&["compose", "-f", file, "ps", "-q"]), before, "nothing has changed, nothing is recreated");
+    assert_eq!(node.ok(&["compose", "-f", file, "ps", "-q"]), before, "an unchanged project is not recreated");
 
     node.ok(&["up", "-d", "--wait", "-f", file, "--scale", "web=3"]);
     assert_eq!(node.ok(&["compose", "-f", file, "ps", "-q", "web"]).lines().count(), 3);
@@ -100,10 +100,10 @@ fn stop_start_restart_keep_the_containers() {
     assert!(node.get("http://127.0.0.1:8080/").is_none());
     compose(&["start"]);
     assert_eq!(compose(&["ps", "-q"]), before);
-    node.wait_for("it serves again", || node.get("http://127.0.0.1:8080/").is_some());
+    node.wait_for("the page is served after start", || node.get("http://127.0.0.1:8080/").is_some());
     compose(&["restart", "web"]);
     assert_eq!(compose(&["ps", "-q"]), before);
-    node.wait_for("and again", || node.get("http://127.0.0.1:8080/").is_some());
+    node.wait_for("the page is served after restart", || node.get("http://127.0.0.1:8080/").is_some());
     assert!(compose(&["logs", "--tail", "1", "web"]).contains("web-1  | listening on"));
     compose(&["down", "-v"]);
 }
@@ -133,10 +133,10 @@ services:
     }
     assert!(!text.contains("hidden") && !text.contains("quiet-1") && !text.contains("aside"), "{text}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("helper-1  | aside\n"), "{output:?}");
-    assert_eq!(text.matches("| one\n").count(), 2, "each run's lines come once:\n{text}");
+    assert_eq!(text.matches("| one\n").count(), 2, "each run's output is printed once:\n{text}");
     let output = node.orca(&["up", "-f", file.to_str().unwrap(), "job"]);
     assert!(output.status.success() && output.stdout.starts_with(b"job-1  | working\n"), "{output:?}");
-    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "what it depends on runs on");
+    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "dependencies keep running");
     let logs = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap(), "logs"], args].concat());
     assert!(!logs(&[]).contains("hidden") && logs(&["quiet"]).contains("hidden"));
     // A Compose file on standard input can be read only once.
@@ -201,7 +201,7 @@ services:
         let mut child = up.stdout(file(&shown)).stderr(file(&said)).spawn().unwrap();
         let text = || std::fs::read_to_string(&said).unwrap();
         let is_shown = || std::fs::read_to_string(&shown).unwrap().contains(output);
-        node.wait_for("it waits for the other", || text().contains("db-1  Started") && is_shown());
+        node.wait_for("up is waiting for db to become healthy", || text().contains("db-1  Started") && is_shown());
         rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(130), "{}", text());
         text()
@@ -210,8 +210,11 @@ services:
     let text = interrupted(&["up"], "db-1   | begins\n");
     assert!(text.contains("Gracefully stopping") && running().is_empty(), "{text}{}", running());
     let text = interrupted(&["up", "-d"], "");
-    assert!(text.contains("continuing in background") && text.contains("`orca up -d` starts what is"), "{text}");
-    node.wait_for("it goes on", || running() == "slow-db-1\n");
+    assert!(
+        text.contains("continuing in background") && text.contains("`orca up -d` to start any containers"),
+        "{text}"
+    );
+    node.wait_for("db keeps running", || running() == "slow-db-1\n");
     node.ok(&["down"]);
 }
 
@@ -264,13 +267,13 @@ configs: { app: { content: "-conf\n" } }
     );
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
     let file = file.to_str().unwrap();
-    node.wait_for("it shows them", || {
+    node.wait_for("the container prints the secret and the config", || {
         node.ok(&["compose", "-f", file, "logs", "--no-log-prefix"]) == "s3cret-conf\n400,1000\n"
     });
     let found = std::process::Command::new("grep").args(["-rl", "s3cret"]).arg(node.data_dir()).output().unwrap();
     let found = String::from_utf8_lossy(&found.stdout);
     let outside: Vec<&str> =
         found.lines().filter(|path| !path.ends_with("json.log") && !path.contains("/log")).collect();
-    assert!(outside.is_empty(), "the secret is on disk in the clear: {outside:?}");
+    assert!(outside.is_empty(), "the secret is on disk in plain text: {outside:?}");
     node.ok(&["down", "-f", file]);
 }

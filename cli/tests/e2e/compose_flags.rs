@@ -44,7 +44,7 @@ fn what_the_foreground_shows_and_when_it_ends() {
     let shown = all(&["--force-recreate", "--no-attach", "web"]);
     assert!(shown.contains("db speaks") && !shown.contains("web speaks"), "{shown}");
     let shown = all(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
-    assert!(shown.contains("web speaks") && !shown.contains("db speaks"), "dependencies stay silent: {shown}");
+    assert!(shown.contains("web speaks") && !shown.contains("db speaks"), "dependencies are not attached: {shown}");
     let shown = all(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
     assert!(shown.contains("web speaks") && shown.contains("db speaks"), "{shown}");
     for wrong in [
@@ -137,7 +137,7 @@ fn verbs_and_their_manner() {
             && !compose(&["ps", "--services", "--orphans=false"]).contains("web")
     );
     compose(&["kill"]);
-    node.wait_for("who is in the file ends, and nobody else", || compose(&["ps", "--services"]) == "web\n");
+    node.wait_for("only the services in the file are killed", || compose(&["ps", "--services"]) == "web\n");
     assert_eq!(compose(&["convert", "--services"]), compose(&["config", "--services"]));
-    assert_eq!(compose(&["config", "--services"]), "db\napp\n", "what others depend on comes first");
+    assert_eq!(compose(&["config", "--services"]), "db\napp\n", "dependencies are listed first");
 }

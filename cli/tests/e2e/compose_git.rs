@@ -48,7 +48,7 @@ impl Served {
         let server = server.spawn().unwrap();
         let served = Self { node, server };
         let url = "git://127.0.0.1/shop.git";
-        served.node.wait_for("git answers", || {
+        served.node.wait_for("git daemon responds", || {
             served.node.host_command("git").args(["ls-remote", "-q", url]).output().unwrap().status.success()
         });
         served
@@ -118,14 +118,14 @@ fn an_application_comes_from_a_repository() {
     served.node.file("extending.yaml", extended);
     assert!(served.ok(&["compose", "-f", "extending.yaml", "config"]).contains("image: busybox"));
     for (file, told) in [
-        ("git://127.0.0.1/shop.git#nosuch", "it has no \"nosuch\""),
+        ("git://127.0.0.1/shop.git#nosuch", "no such ref \"nosuch\""),
         ("git://127.0.0.1/nosuch.git", "cannot fetch git://127.0.0.1/nosuch.git"),
-        ("git://127.0.0.1/shop.git", "it has no Compose file"),
+        ("git://127.0.0.1/shop.git", "no Compose file found"),
         ("git://127.0.0.1/shop.git#main:../deploy", "the directory \"../deploy\""),
-        ("git://127.0.0.1/shop.git#main:out.yaml", "leads out of it"),
+        ("git://127.0.0.1/shop.git#main:out.yaml", "is outside the repository"),
         ("git://127.0.0.1/shop.git#--upload-pack=id", "the ref \"--upload-pack=id\""),
-        ("https://127.0.0.1/compose.yaml", "only oci:// and git repositories are fetched"),
-        ("file:///etc/x.git", "only oci:// and git repositories are fetched"),
+        ("https://127.0.0.1/compose.yaml", "only oci:// references and git repositories"),
+        ("file:///etc/x.git", "only oci:// references and git repositories"),
     ] {
         let error = served.fails(file);
         assert!(error.contains(told), "{file}: {error}");
@@ -137,7 +137,7 @@ fn an_application_comes_from_a_repository() {
     assert!(served.ok(&["compose", "-f", &pinned, "config"]).contains("GREETING: one"));
     assert!(served.fails(url).contains("cannot fetch"));
     let left = std::fs::read_dir(served.node.files().join("cache/orca/compose-git")).unwrap();
-    assert_eq!(left.count(), 2, "a directory a commit, and nothing half done");
+    assert_eq!(left.count(), 2, "one cache directory per commit, and no partial checkouts");
 }
 
 #[test]

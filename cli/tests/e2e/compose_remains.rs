@@ -22,7 +22,7 @@ fn kill_removes_who_is_in_the_file_no_more() {
     let told = String::from_utf8(node.orca(&["compose", "--dry-run", "kill", "--remove-orphans"]).stderr).unwrap();
     assert!(told.contains("Container shop-web-1  Removed") && told.contains("Container shop-db-1  Killed"), "{told}");
     node.ok(&["compose", "kill", "--remove-orphans", "-s", "KILL"]);
-    node.wait_for("db has ended", || node.ok(&["ps", "-q"]).is_empty());
+    node.wait_for("db has exited", || node.ok(&["ps", "-q"]).is_empty());
     assert_eq!(node.ok(&["ps", "-a", "--format", "{{.Names}}"]), "shop-db-1\n");
     node.ok(&["compose", "down"]);
 }
@@ -173,14 +173,18 @@ volumes: {{data: {{{options}}}}}
     let db = node.ok(&["inspect", "-f", "{{.Id}}", "shop-db-1"]);
     node.file("compose.yml", &file("driver_opts: {type: tmpfs, device: tmpfs, o: size=1m}"));
     let told = String::from_utf8(node.orca(&["up", "-d"]).stderr).unwrap();
-    assert!(told.contains("volume shop_data is not as the Compose file has it"), "{told}");
+    assert!(told.contains("volume shop_data does not match the Compose file"), "{told}");
     node.ok(&["exec", "shop-web-1", "test", "-e", "/data/old"]);
     let told = String::from_utf8(node.orca(&["compose", "--dry-run", "up", "-d", "--yes"]).stderr).unwrap();
     assert!(told.contains("Volume shop_data  Recreated"), "{told}");
     node.ok(&["up", "-d", "-y"]);
     node.fails(1, &["exec", "shop-web-1", "test", "-e", "/data/old"]);
     assert!(node.ok(&["exec", "shop-web-1", "grep", " /data ", "/proc/mounts"]).starts_with("tmpfs "));
-    assert_eq!(node.ok(&["inspect", "-f", "{{.Id}}", "shop-db-1"]), db, "who does not use it goes on");
+    assert_eq!(
+        node.ok(&["inspect", "-f", "{{.Id}}", "shop-db-1"]),
+        db,
+        "a service that does not use the volume keeps running"
+    );
     assert!(!String::from_utf8(node.orca(&["up", "-d"]).stderr).unwrap().contains("WARNING"));
     node.ok(&["compose", "down", "-v"]);
 }
@@ -199,9 +203,9 @@ fn up_takes_the_image_that_the_name_means_now() {
     assert_eq!(id("web"), web);
     node.ok(&["up", "-d"]);
     let anew = id("web");
-    assert!(anew != web && id("db") == db, "only the one whose image is another");
+    assert!(anew != web && id("db") == db, "only the service whose image changed is recreated");
     node.ok(&["up", "-d"]);
-    assert_eq!(id("web"), anew, "what `run` has left is of its time");
+    assert_eq!(id("web"), anew, "a one-off container with the old image does not cause a recreate");
     node.ok(&["compose", "down", "-t", "0", "--remove-orphans"]);
 }
 

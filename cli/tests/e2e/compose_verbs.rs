@@ -40,12 +40,12 @@ fn verbs_of_containers_are_those_of_services() {
     assert!(compose(&["events", "--since", "1", "--until", "0s", "--json", "db"]).contains("\"action\":\"pause\""));
     compose(&["restart", "-t", "60"]);
     let at = |name: &str, time: &str| node.ok(&["inspect", "-f", &format!("{{{{.State.{time}}}}}"), name]);
-    assert!(at("shop-db-1", "StartedAt") < at("shop-web-1", "FinishedAt"), "each in its turn");
+    assert!(at("shop-db-1", "StartedAt") < at("shop-web-1", "FinishedAt"), "services restart in dependency order");
     compose(&["scale", "db=2"]);
     assert!(compose(&["ps"]).contains("shop-db-2"));
     compose(&["kill", "db"]);
     assert!(!compose(&["ps"]).contains("shop-db"));
-    node.wait_for("managers know, and start it again", || {
+    node.wait_for("the managers see the kill and start db again", || {
         compose(&["start", "db"]);
         compose(&["ps"]).contains("shop-db-2")
     });
@@ -75,7 +75,7 @@ fn one_command_runs_in_a_container_of_its_own() {
         "echo $TIER $EXTRA; id -u",
     ]);
     assert_eq!(text, "front more\n1\n");
-    assert!(!node.ok(&["ps", "-a"]).contains("shop"), "nothing that it depends on was started");
+    assert!(!node.ok(&["ps", "-a"]).contains("shop"), "no dependency was started");
     assert_eq!(compose(&["run", "--rm", "-T", "-e", "EXTRA=1", "web", "sh", "-c", shows]), "front 1\nknows\n0\n");
     let rows = node.ok(&["ps", "-a"]);
     assert!(rows.contains("shop-db-1") && !rows.contains("shop-web"), "{rows}");
@@ -85,7 +85,7 @@ fn one_command_runs_in_a_container_of_its_own() {
     assert_eq!(node.ok(&["exec", "mine", "cat", "/data/x"]), "x\n");
     node.ok(&["rm", "-f", "mine"]);
     compose(&["up", "-d"]);
-    assert!(node.ok(&["ps"]).contains("shop-web-1"), "the service itself comes with up");
+    assert!(node.ok(&["ps"]).contains("shop-web-1"), "up starts the service's own container");
     compose(&["down", "-v"]);
 }
 
@@ -118,7 +118,7 @@ volumes: {data: {}}
         node.ok(&[&["compose"], verbs].concat());
     }
     let logs = || node.ok(&["compose", "logs", "--no-log-prefix", "web"]);
-    node.wait_for("it has seen both each time", || logs() == "db\nseed\n".repeat(3));
+    node.wait_for("web saw both dependencies ready on every start", || logs() == "db\nseed\n".repeat(3));
     node.ok(&["compose", "down", "-v"]);
 }
 
@@ -140,7 +140,7 @@ fn what_is_created_waits_to_be_started() {
     let created = node.orca(&["compose", "-f", file.to_str().unwrap(), "create"]);
     let said = String::from_utf8_lossy(&created.stderr).into_owned();
     assert!(
-        created.status.success() && said.contains("refuses forwarded packets (") && said.contains("strict gate"),
+        created.status.success() && said.contains("rejects forwarded packets (") && said.contains("strict gate"),
         "{said}"
     );
     assert_eq!(states(), "shop-db-1 created\nshop-web-1 created\n");
@@ -153,20 +153,20 @@ fn what_is_created_waits_to_be_started() {
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n");
     assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n");
     compose(&["create"]);
-    assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n", "what runs goes on");
+    assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n", "create leaves running containers alone");
     compose(&["up", "--no-start", "--no-deps", "--force-recreate", "web"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 created\n");
     compose(&["start"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n");
     compose(&["stop"]);
     compose(&["start", "web"]);
-    assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "what it depends on runs, too");
+    assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "start also starts dependencies");
     compose(&["stop"]);
     compose(&["up", "-d"]);
-    assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "as soon as the command returns");
+    assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "both are running when up returns");
     // A service scaled to zero releases its port.
     compose(&["scale", "web=0"]);
-    node.wait_for("its port is free", || {
+    node.wait_for("the port is released", || {
         node.orca(&["run", "--rm", "-p", "8080:80", "busybox", "true"]).status.success()
     });
     compose(&["down", "-v"]);
@@ -208,6 +208,6 @@ configs: {conf: {content: 'hello '}}
     assert!(!node.ok(&["ps", "-a"]).contains("job-old"));
     compose(&["up", "-d", "new"]);
     compose(&["up", "-d", "--remove-orphans", "once"]);
-    assert!(node.ok(&["ps"]).contains("job-new-1"), "it is in the file");
+    assert!(node.ok(&["ps"]).contains("job-new-1"), "a service in the file is not an orphan");
     compose(&["down"]);
 }

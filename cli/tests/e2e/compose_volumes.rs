@@ -67,7 +67,7 @@ fn a_prune_takes_nothing_that_is_handed_over_or_about_to_be_used() {
     // Prune removes the volumes of a scaled-down replica, and then those of a removed service.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     node.ok(&["up", "-d"]);
-    node.wait_for("the second is gone", || !node.ok(&["ps", "-a"]).contains("shop-db-2"));
+    node.wait_for("the second replica is removed", || !node.ok(&["ps", "-a"]).contains("shop-db-2"));
     assert_eq!(volumes(&node), 4);
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volumes(&node), 2);
@@ -113,10 +113,10 @@ fn the_next_container_has_those_of_the_one_before() {
     change(&node, 4);
     let said = node.files().join("said");
     let mut up = node.orca_command(&["up", "-d"]).stderr(std::fs::File::create(&said).unwrap()).spawn().unwrap();
-    node.wait_for("the old container is told to end", || std::fs::read_to_string(&said).unwrap().contains("Stopping"));
+    node.wait_for("the old container is stopping", || std::fs::read_to_string(&said).unwrap().contains("Stopping"));
     node.kill_daemon();
     node.start_daemon();
-    assert!(up.wait().unwrap().success(), "it has waited on");
+    assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
     assert_eq!(node.ok(&["exec", "shop-db-1", "sh", "-c", "echo $ROUND"]), "4\n");
     assert_eq!((read(&node).as_str(), volumes(&node)), ("kept\nkept\n", 2));
     // Prune removes only unused volumes, so the inherited ones stay.
@@ -134,11 +134,11 @@ fn they_are_renewed_and_go_when_that_is_asked_for() {
     let id = || node.ok(&["ps", "-q", "--no-trunc"]);
     let before = id();
     node.ok(&["up", "-d", "-V"]);
-    assert_ne!(id(), before, "a container cannot have other volumes");
-    assert_eq!((read(&node).as_str(), volumes(&node)), ("", 4), "what was in the old ones is not lost");
+    assert_ne!(id(), before, "renewing the volumes recreates the container");
+    assert_eq!((read(&node).as_str(), volumes(&node)), ("", 4), "the old volumes are kept");
     write(&node, "second");
     node.ok(&["up", "-d", "--force-recreate"]);
-    assert_eq!((read(&node).as_str(), volumes(&node)), ("second\nsecond\n", 4), "the newer ones are handed on");
+    assert_eq!((read(&node).as_str(), volumes(&node)), ("second\nsecond\n", 4), "the renewed volumes are inherited");
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volumes(&node), 2);
     node.fails(1, &["up", "-d", "-V", "--no-recreate"]);
@@ -158,7 +158,7 @@ fn they_are_renewed_and_go_when_that_is_asked_for() {
     node.ok(&["compose", "rm", "-sf"]);
     assert_eq!((volumes(&node), node.ok(&["ps", "-aq"]).lines().count()), (6, 1));
     node.ok(&["up", "-d"]);
-    assert_eq!(read(&node), "", "what rm has removed is not continued");
+    assert_eq!(read(&node), "", "volumes are not inherited after rm");
     node.ok(&["compose", "rm", "-sfv"]);
     assert_eq!(volumes(&node), 6);
     node.ok(&["up", "-d"]);

@@ -54,7 +54,7 @@ fn watching_on(node: Node, args: &[&str]) -> Session {
     let errors = output.try_clone().unwrap();
     let watcher = node.orca_command(&[&["compose"], args].concat()).stdout(output).stderr(errors).spawn().unwrap();
     let session = Session { node, watcher };
-    session.node.wait_for("it watches", || session.output().contains("Watch enabled"));
+    session.node.wait_for("watch is enabled", || session.output().contains("Watch enabled"));
     session
 }
 
@@ -119,7 +119,7 @@ fn changes_come_to_the_containers() {
     let (node, code, output) = session.interrupt();
     assert_eq!(code, Some(130), "{output}");
     assert!(output.contains("Syncing service \"web\" after 1 changes were detected"), "{output}");
-    assert!(node.ok(&["ps"]).contains("live-web-1"), "the application goes on");
+    assert!(node.ok(&["ps"]).contains("live-web-1"), "the application keeps running");
 }
 
 #[test]
@@ -157,7 +157,7 @@ services:
         session.node.file("src/page", "2");
         session.shows("live-web-1", "cat /src/page", "2");
         let dangling = || session.node.ok(&["images", "-q", "--filter", "dangling=true"]).lines().count();
-        session.node.wait_for("what it replaced goes, or stays", || dangling() == left);
+        session.node.wait_for("the replaced image is pruned unless --prune=false", || dangling() == left);
         assert_eq!(session.output().contains("COPY src /src"), !args.contains(&"--quiet"), "{}", session.output());
         session.interrupt();
     }

@@ -23,9 +23,9 @@ fn run_prints_and_passes_the_exit_code_on() {
     let mut run = run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     drop(run.stdout.take());
     assert!(!run.wait().unwrap().success());
-    assert!(node.ok(&["ps"]).contains("unheard"), "it goes on, though nobody reads its output");
+    assert!(node.ok(&["ps"]).contains("unheard"), "the container keeps running after its output pipe is closed");
     node.ok(&["kill", "unheard"]);
-    node.wait_for("containers with --rm are gone", || node.ok(&["ps", "-aq"]).is_empty());
+    node.wait_for("containers with --rm are removed", || node.ok(&["ps", "-aq"]).is_empty());
 }
 
 #[test]
@@ -53,11 +53,11 @@ fn detached_containers_live_through_their_verbs() {
     let state = node.ok(&["inspect", "sleeper"]);
     let state: serde_json::Value = serde_json::from_str(&state).unwrap();
     assert_eq!(state[0]["State"]["Status"], "exited");
-    assert_eq!(state[0]["State"]["ExitCode"], 137, "sleep has no handler, and process 1 needs one");
+    assert_eq!(state[0]["State"]["ExitCode"], 137, "PID 1 ignores SIGTERM without a handler, so sleep is killed");
     node.ok(&["start", "sleeper"]);
-    node.wait_for("it logs again", || node.ok(&["logs", "sleeper"]) == "started\nstarted\n");
+    node.wait_for("the container logs after start", || node.ok(&["logs", "sleeper"]) == "started\nstarted\n");
     node.ok(&["restart", "-t", "0", "sleeper"]);
-    node.wait_for("and again", || {
+    node.wait_for("the container logs after restart", || {
         node.ok(&["logs", "--tail", "1", "sleeper"]) == "started\n"
             && node.ok(&["logs", "sleeper"]).lines().count() == 3
     });
@@ -90,9 +90,9 @@ fn defaults_are_dockers() {
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
     assert!(
         run(&["busybox", "grep", "CapEff", "/proc/self/status"]).contains("00000000a80425fb"),
-        "the fourteen capabilities"
+        "Docker's 14 default capabilities"
     );
-    assert!(run(&["busybox", "grep", "Seccomp:", "/proc/self/status"]).contains('2'), "filtered");
+    assert!(run(&["busybox", "grep", "Seccomp:", "/proc/self/status"]).contains('2'), "a seccomp filter is active");
     assert!(
         run(&["--security-opt", "seccomp=unconfined", "busybox", "grep", "Seccomp:", "/proc/self/status"])
             .contains('0')
@@ -118,7 +118,7 @@ fn restart_policies_run_the_same_container_again() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["run", "-d", "--restart", "on-failure:2", "busybox", "sh", "-c", "echo run; exit 4"]);
     let id = id.trim();
-    node.wait_for("it has been run three times", || node.ok(&["logs", id]) == "run\nrun\nrun\n");
+    node.wait_for("the container has run three times", || node.ok(&["logs", id]) == "run\nrun\nrun\n");
     assert_eq!(node.ok(&["wait", id]), "4\n");
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", id])).unwrap();
     assert_eq!(state[0]["RestartCount"], 2);

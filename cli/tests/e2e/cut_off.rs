@@ -61,7 +61,7 @@ fn a_partition_heals(cluster: &Cluster) {
     // A standalone container, so it survives whatever happens to the tasks.
     worker.ok(&["run", "-d", "--name", "asker", "--network", "shop_default", "busybox", "sleep", LIFE]);
     create("early");
-    cluster.wait_for("packets cross", || reaches(worker, "asker", "early"));
+    cluster.wait_for("traffic flows between the nodes", || reaches(worker, "asker", "early"));
 
     cluster.unplug(2);
     let begin = Instant::now();
@@ -74,12 +74,15 @@ fn a_partition_heals(cluster: &Cluster) {
     assert!(knows("db") && knows("early") && !knows("late"));
 
     cluster.plug(2);
-    let names = cluster.wait_for("it knows who has come and gone meanwhile", || knows("late") && !knows("early"));
-    let packets = names + cluster.wait_for("packets cross again", || reaches(worker, "asker", "late"));
-    eprintln!("names were right {names:?} after the cable was back, and packets crossed after {packets:?}");
-    assert!(packets < BOUND, "names after {names:?}, packets after {packets:?}");
+    let names =
+        cluster.wait_for("DNS reflects the changes made during the partition", || knows("late") && !knows("early"));
+    let packets =
+        names + cluster.wait_for("traffic flows between the nodes again", || reaches(worker, "asker", "late"));
+    eprintln!("after reconnecting, DNS converged in {names:?} and traffic flowed after {packets:?}");
+    assert!(packets < BOUND, "DNS converged after {names:?}, traffic after {packets:?}");
     let late = leader.ok(&["ps", "-q", "--filter", "name=late"]);
-    cluster.wait_for("its tasks are reached, the same or new ones", || reaches(leader, late.trim(), "db"));
+    cluster
+        .wait_for("db's tasks are reachable, whether or not they were replaced", || reaches(leader, late.trim(), "db"));
     worker.ok(&["rm", "-f", "asker"]);
 }
 
@@ -94,22 +97,23 @@ fn a_node_that_boots_without_managers_runs_its_tasks_again() {
     cluster.cut_power(2);
     cluster.boot(2);
     let worker = cluster.host(2);
-    cluster.wait_for("its tasks run", || ["web", "db"].iter().all(|name| !container(worker, name).is_empty()));
+    cluster
+        .wait_for("host2's tasks are running", || ["web", "db"].iter().all(|name| !container(worker, name).is_empty()));
     let web = container(worker, "web");
-    assert_eq!(web, before, "it is the same container");
+    assert_eq!(web, before, "the same container is restarted");
     // The task still has its secret and config, and DNS works.
     assert_eq!(worker.ok(&["exec", &web, "cat", "/run/secrets/key"]), PLANTED);
     assert_eq!(worker.ok(&["exec", &web, "cat", "/etc/conf"]), format!("shop_web with {PLANTED}"));
     assert!(worker.ok(&["exec", &web, "nslookup", "db"]).contains("Name:"));
     let on_disk = worker.run_command("grep").args(["-rlaF", PLANTED]).arg(worker.data_dir()).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&on_disk.stdout), "", "a secret is on a disk in the clear");
+    assert_eq!(String::from_utf8_lossy(&on_disk.stdout), "", "a secret is on disk in plain text");
 
     // When the manager returns, it adopts the running tasks unchanged.
     let pid = |host: &Host| host.ok(&["inspect", "-f", "{{.State.Pid}}", &web]);
     let ran = pid(worker);
     cluster.boot(1);
     let (leader, worker) = (cluster.host(1), cluster.host(2));
-    cluster.wait_for("host2 is heard", || node_ls(leader).contains(&"host2 Ready Active".to_owned()));
+    cluster.wait_for("host2 is ready", || node_ls(leader).contains(&"host2 Ready Active".to_owned()));
     leader.ok(&["stack", "ps", "shop"]);
     assert_eq!(pid(worker), ran);
 
@@ -119,7 +123,7 @@ fn a_node_that_boots_without_managers_runs_its_tasks_again() {
     let key = worker.data_dir().join("contents.key");
     assert!(key.exists());
     leader.ok(&["swarm", "update", "--autolock"]);
-    cluster.wait_for("the key of secrets is gone", || !key.exists());
+    cluster.wait_for("the worker's secret store key is deleted", || !key.exists());
 }
 
 /// Script that appends the uptime in seconds to a file named after the task's fencing token. All hosts share one
@@ -156,20 +160,22 @@ fn a_singleton_on_a_node_that_is_cut_off_ends_before_another_one_begins() {
     first.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
     assert!(first.fails(&["service", "scale", "shop_one=2"]).contains("one replica at most"));
     // The 2 s lease is renewed, so the task runs for longer than that.
-    cluster.wait_for("it runs on", || ticks(dir.path()).first().is_some_and(|(_, at)| at[at.len() - 1] - at[0] > 3.5));
+    cluster.wait_for("the task outlives its first lease", || {
+        ticks(dir.path()).first().is_some_and(|(_, at)| at[at.len() - 1] - at[0] > 3.5)
+    });
     let cut = (2..=3).find(|number| !cluster.host(*number).ok(&["ps", "-q"]).is_empty()).unwrap();
     // Kill the daemon too, so that nothing on the node can receive or issue a stop request.
     cluster.kill_daemon(cut);
     cluster.unplug(cut);
-    cluster.wait_for("managers say that they wait", || {
-        cluster.host(1).ok(&["why", "shop_one"]).contains("must not run twice may still run there")
+    cluster.wait_for("the managers report that they are waiting for the lease", || {
+        cluster.host(1).ok(&["why", "shop_one"]).contains("a singleton task may still be running on the node")
     });
-    cluster.wait_for("another one runs", || ticks(dir.path()).get(1).is_some_and(|(_, at)| at.len() > 2));
+    cluster.wait_for("the replacement is running", || ticks(dir.path()).get(1).is_some_and(|(_, at)| at.len() > 2));
     cluster.plug(cut);
     cluster.start_daemon(cut);
-    cluster.wait_for("nothing is left of the first", || cluster.host(cut).ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("the first container is removed", || cluster.host(cut).ok(&["ps", "-aq"]).is_empty());
     let ticks = ticks(dir.path());
-    let [(_, before), (_, after)] = ticks.as_slice() else { panic!("{} of them have run", ticks.len()) };
+    let [(_, before), (_, after)] = ticks.as_slice() else { panic!("{} tasks have run", ticks.len()) };
     assert!(
         before[before.len() - 1] < after[0],
         "the first ran until {}, the second from {}",

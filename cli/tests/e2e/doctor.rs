@@ -20,27 +20,27 @@ fn the_doctor_names_what_is_broken_and_the_node_mends_what_others_change() {
     let node = Node::start_with(&["--metrics-addr", METRICS]).with_busybox();
     run(&node, "web", "8080:80", "exec httpd -f -h /etc");
     let answers = || node.get("http://127.0.0.1:8080/passwd").is_some();
-    node.wait_for("it answers", answers);
+    node.wait_for("the server responds", answers);
     let found = node.ok(&["net", "doctor"]);
-    assert!(found.contains("it listens at 80/tcp") && !found.contains("BROKEN"), "{found}");
+    assert!(found.contains("listening on 80/tcp") && !found.contains("BROKEN"), "{found}");
 
     // Each accidental change by an administrator is repaired, reported and counted.
     let address = node.ok(&["inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", "web"]);
     node.in_host(&["ip", "route", "delete", address.trim()]);
     node.in_host(&["nft", "flush", "ruleset"]);
-    node.wait_for("both are told", || repairs(&node, "route") == 1.0 && repairs(&node, "filter") >= 1.0);
-    node.wait_for("it answers again", answers);
+    node.wait_for("both repairs are counted", || repairs(&node, "route") == 1.0 && repairs(&node, "filter") >= 1.0);
+    node.wait_for("the server responds again", answers);
     let told =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "type=daemon", "--filter", "event=repair"]);
-    assert!(told.contains(address.trim()) && told.contains("is gone"), "{told}");
+    assert!(told.contains(address.trim()) && told.contains("is missing"), "{told}");
 
     run(&node, "deaf", "8081:80", "exec httpd -f -p 8000 -h /etc");
     run(&node, "shy", "8082:80", "exec httpd -f -p 127.0.0.1:80 -h /etc");
     let broken = || node.orca(&["network", "doctor", "--quiet"]);
-    node.wait_for("both listen", || {
+    node.wait_for("the doctor reports both misconfigured servers", || {
         let found = String::from_utf8_lossy(&broken().stdout).into_owned();
-        found.contains("publish the port that it does listen at: 8000")
-            && found.contains("have it listen at 0.0.0.0:80")
+        found.contains("publish a port that the container listens on: 8000")
+            && found.contains("to listen on 0.0.0.0:80")
     });
     let output = broken();
     assert_eq!(output.status.code(), Some(1));
@@ -60,23 +60,23 @@ fn published_ports_are_open_to_whom_the_firewall_says() {
     let script =
         format!("printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | timeout 3 nc {} 8080 | grep -q root", gateway.trim());
     let reaches = |node: &Node| node.orca(&["exec", "ask", "sh", "-c", &script]).status.success();
-    node.wait_for("it answers", || reaches(&node));
+    node.wait_for("the port is reachable", || reaches(&node));
     node.ok(&["firewall", "allow", "203.0.113.0/24", "--port", "8080"]);
-    node.wait_for("it is closed to others", || !reaches(&node));
-    assert!(node.get("http://127.0.0.1:8080/passwd").is_some(), "the node itself");
+    node.wait_for("the port is closed to other sources", || !reaches(&node));
+    assert!(node.get("http://127.0.0.1:8080/passwd").is_some(), "the node itself can still connect");
     // The rule survives a daemon restart.
     node.kill_daemon();
     node.start_daemon();
     assert!(!reaches(&node));
     node.ok(&["firewall", "allow", address.trim(), "-p", "8080/tcp"]);
-    node.wait_for("it is open to one more", || reaches(&node));
+    node.wait_for("the port is open to the added source", || reaches(&node));
     let listed = node.ok(&["firewall", "ls", "--format", "{{.Access}} {{.Source}} {{.Port}} {{.Node}}"]);
     assert_eq!(listed, format!("allow {}/32 8080/tcp any\nallow 203.0.113.0/24 8080/tcp any\n", address.trim()));
     node.ok(&["firewall", "rm", "203.0.113.0/24", "--port", "8080"]);
     node.ok(&["firewall", "deny", address.trim(), "--port", "8080"]);
-    node.wait_for("it is denied", || !reaches(&node));
+    node.wait_for("the source is denied", || !reaches(&node));
     node.ok(&["firewall", "rm", address.trim(), "--port", "8080"]);
-    node.wait_for("it is open to all", || reaches(&node));
+    node.wait_for("the port is open to all sources", || reaches(&node));
     let error = node.fails(1, &["firewall", "rm", "any"]);
-    assert!(error.contains("there is no such rule"), "{error}");
+    assert!(error.contains("no such firewall rule"), "{error}");
 }

@@ -43,7 +43,7 @@ fn state(node: &Node) -> String {
 /// Returns a snapshot once it stops changing. Status reports may still be in flight to the managers.
 fn settled(node: &Node) -> String {
     let mut last = state(node);
-    node.wait_for("the node is at rest", || {
+    node.wait_for("the node's state is stable", || {
         std::thread::sleep(std::time::Duration::from_millis(300));
         let now = state(node);
         std::mem::replace(&mut last, now.clone()) == now
@@ -119,10 +119,7 @@ fn no_verb_changes_anything() {
     assert_eq!(down.last().unwrap(), "Volume dry_data  Removed");
     assert!(down.contains(&"Network dry_default  Removed".to_owned()));
     let refused = node.fails(1, &["compose", "-f", file, "--dry-run", "attach", "--no-stdin", "web"]);
-    assert!(
-        refused.contains("cannot tell what it would do without doing it"),
-        "what is not told is not done: {refused}"
-    );
+    assert!(refused.contains("does not support --dry-run"), "a command without dry-run support is rejected: {refused}");
     assert_eq!(settled(&node), running);
     node.ok(&["down", "-v", "-f", file]);
 }

@@ -65,14 +65,14 @@ fn a_kill_before_any_step_orphans_nothing_and_loses_no_volume() {
         prepare(&node, verb);
         let followed = steps::follow(node.orca_command(&command(verb)), &processes(&node), None);
         node.orca(&["rm", "-f", "-v", "cu"]);
-        check(&node, &clean, &format!("{verb}, nobody killed"));
+        check(&node, &clean, &format!("{verb}, without a kill"));
         (verb, followed.steps)
     });
     println!("steps: {made:?}");
     for (verb, steps) in &made {
-        assert!(steps.get(&Who::Daemon).is_some_and(|count| *count > 0), "{verb} is not followed: {steps:?}");
+        assert!(steps.get(&Who::Daemon).is_some_and(|count| *count > 0), "{verb} was not traced: {steps:?}");
         let of_shim = steps.get(&Who::Shim).is_some_and(|count| *count > 0);
-        assert!(of_shim || *verb == "create", "{verb} is not followed: {steps:?}");
+        assert!(of_shim || *verb == "create", "{verb} was not traced: {steps:?}");
     }
     for (verb, victim, step) in chosen(&made) {
         let what = format!("{victim:?} killed before its step {step} of {verb}");
@@ -125,7 +125,7 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
     }
     // A container that was not removed must be able to start again, whatever happened to it.
     if verb != "rm" {
-        node.wait_for(&format!("it runs again: {what}"), || {
+        node.wait_for(&format!("the container runs again: {what}"), || {
             node.orca(&["start", "cu"]);
             node.orca(&["exec", "cu", "cat", "/kept/file"]).stdout == b"precious\n"
         });
@@ -140,7 +140,7 @@ fn a_killed_netd_is_back_without_anybody_asking() {
     node.ok(&["run", "-d", "--name", "web", "-p", "8094:80", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
     let first = remains::netd(&node).unwrap();
     kill(first);
-    node.wait_for("another netd", || remains::netd(&node).is_some_and(|netd| netd != first));
+    node.wait_for("a new netd is running", || remains::netd(&node).is_some_and(|netd| netd != first));
     assert!(node.get("http://127.0.0.1:8094/passwd").is_some());
-    node.wait_for("names are known again", || node.orca(&["exec", "web", "nslookup", "web"]).status.success());
+    node.wait_for("names resolve again", || node.orca(&["exec", "web", "nslookup", "web"]).status.success());
 }

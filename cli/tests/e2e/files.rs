@@ -182,7 +182,7 @@ t.close()
         ("add('../../escaped', tarfile.REGTYPE)", ".."),
         ("add('disk', tarfile.BLKTYPE, devmajor=8, devminor=0)", "device"),
         ("add('wh', tarfile.CHRTYPE, devmajor=0, devminor=0)", "device"),
-        ("add('l', tarfile.SYMTYPE, '/nowhere'); add('l/x', tarfile.REGTYPE)", "link that leads nowhere"),
+        ("add('l', tarfile.SYMTYPE, '/nowhere'); add('l/x', tarfile.REGTYPE)", "dangling symlink"),
         ("add('h', tarfile.LNKTYPE, '../../etc/passwd')", ".."),
     ] {
         let made = std::process::Command::new("python3").args(["-c", script, entries]).output().unwrap();
@@ -218,7 +218,7 @@ fn diff_export_and_commit_tell_the_same_story() {
         "-c",
         script,
     ]);
-    node.wait_for("it has made its changes", || {
+    node.wait_for("the container has made its changes", || {
         node.orca(&["exec", "box", "test", "-e", "/new/same"]).status.success()
     });
     node.ok(&["exec", "box", "sh", "-c", "echo inside > /data/file"]);

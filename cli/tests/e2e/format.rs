@@ -11,7 +11,7 @@ fn templates_filters_and_whole_objects() {
     let web =
         run(&["--name", "web", "-l", "tier=front", "-p", "8080:80", "-v", "data:/data", "busybox", "sleep", "1000"]);
     run(&["--name", "job", "-l", "tier=back", "-l", "com.example.owner=ann,bob", "busybox", "sh", "-c", "exit 3"]);
-    node.wait_for("the job has ended", || node.ok(&["ps", "-aq", "-f", "status=exited"]).lines().count() == 1);
+    node.wait_for("the job has exited", || node.ok(&["ps", "-aq", "-f", "status=exited"]).lines().count() == 1);
 
     listings(&node, &web);
     filters(&node);
@@ -28,7 +28,7 @@ fn listings(node: &Node, web: &str) {
     assert_eq!(lines[0], "NAMES     PORTS                                     TIER");
     assert_eq!(lines[2], "web       0.0.0.0:8080->80/tcp, [::]:8080->80/tcp   front");
     let owner = node.ok(&["ps", "-a", "-f", "name=job", "--format", "{{.Label \"com.example.owner\"}}"]);
-    assert_eq!(owner, "ann,bob\n", "a label's commas do not end it");
+    assert_eq!(owner, "ann,bob\n", "a comma does not truncate a label value");
     let row: Value = serde_json::from_str(node.ok(&["ps", "--format", "json"]).trim()).unwrap();
     assert_eq!((row["LocalVolumes"].as_str(), row["Mounts"].as_str()), (Some("1"), Some("data")));
     node.ok(&["exec", "web", "sh", "-c", "head -c 5000 /dev/zero > /written"]);
@@ -39,13 +39,13 @@ fn listings(node: &Node, web: &str) {
     assert_eq!(node.ok(&["volume", "ls", "--format", "{{.Name}} {{.Driver}}"]), "data local\n");
     let usage =
         node.ok(&["system", "df", "-v", "--format", "{{range .Volumes}}{{.Name}} {{.Links}} {{.Scope}}{{end}}"]);
-    assert_eq!(usage, "data 1 local\n", "all that other listings know");
+    assert_eq!(usage, "data 1 local\n", "system df has the same fields as other listings");
     // A template takes precedence over `-q`, except in `ps`.
     assert!(
         node.ok(&["images", "-aq", "--digests", "--format", "table {{.ID}}"]).starts_with("IMAGE ID       DIGEST\n")
     );
     assert_eq!(node.ok(&["ps", "-q", "--format", "{{.Names}}"]), format!("{}\n", &web[..12]));
-    assert_eq!(node.ok(&["rmi", "-f", "no-such-image"]), "", "nothing is what is wanted");
+    assert_eq!(node.ok(&["rmi", "-f", "no-such-image"]), "", "rmi -f of a missing image succeeds silently");
 }
 
 fn filters(node: &Node) {
@@ -78,14 +78,14 @@ fn objects(node: &Node, web: &str) {
                     Config NetworkSettings";
     assert_eq!(keys, expected.split_whitespace().collect::<Vec<_>>());
     assert!(object[0]["SizeRootFs"].as_u64() > object[0]["SizeRw"].as_u64());
-    assert_eq!(node.ok(&["inspect", "-f", "{{.Name}}", "data"]), "data\n", "a volume's name");
+    assert_eq!(node.ok(&["inspect", "-f", "{{.Name}}", "data"]), "data\n", "inspect accepts a volume name");
     assert_eq!(node.ok(&["inspect", "-f", "{{.Os}} {{.RootFS.Type}}", "busybox"]), "linux layers\n");
     assert!(node.ok(&["inspect", "--type", "image", "-f", "json", "busybox"]).starts_with("[{\"Id\":\"sha256:"));
     node.ok(&["create", "--name", "bare", "--network", "none", "busybox"]);
     assert_eq!(node.ok(&["ps", "-a", "-f", "name=bare", "--format", "{{.Networks}}"]), "none\n");
     let template = "{{range $k, $v := .NetworkSettings.Networks}}{{$k}}{{end}} {{.Config.AttachStdout}}";
     assert_eq!(node.ok(&["inspect", "-f", template, "bare"]), "none true\n");
-    assert_eq!(get("{{.Config.AttachStdout}}"), "false", "it was started in the background");
+    assert_eq!(get("{{.Config.AttachStdout}}"), "false", "the container was started detached");
     node.ok(&["rm", "bare"]);
 }
 
@@ -149,7 +149,7 @@ fn the_node_and_its_contexts() {
     orca(&["context", "rm", "-f", "near", "copy", "broken", "gone"]);
     assert_eq!(orca(&["context", "ls", "-q"]), "default");
     let error = node.fails(1, &["context", "create", "x1", "--docker", "host=tcp://a:1,ca=b"]);
-    assert!(error.contains("needs ca=FILE, cert=FILE and key=FILE"), "{error}");
+    assert!(error.contains("specify ca=FILE, cert=FILE and key=FILE"), "{error}");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn the_configuration_of_dockers_users_is_heeded() {
     node.file("Dockerfile", "FROM busybox\nENV MODE=image\nRUN echo $http_proxy > /said\n");
     orca(&["build", "-q", "-t", "said", "."]);
     let without = node.ok(&["run", "--rm", "-e", "MODE", "said", "sh", "-c", "cat /said; echo ${MODE-none}"]);
-    assert_eq!(without, "http://proxy:1\nnone\n", "a variable that has no value here is taken away");
+    assert_eq!(without, "http://proxy:1\nnone\n", "-e without a value unsets a variable that the client does not have");
     node.ok(&["create", "--name", "kept", "-l", "keep", "busybox"]);
     assert_eq!(orca(&["container", "prune", "-f"]), "Total reclaimed space: 0B\n");
     assert_eq!(orca(&["logout", "r.example"]), "Removing login credentials for r.example\n");

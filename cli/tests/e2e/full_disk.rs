@@ -30,10 +30,10 @@ fn a_full_disk_is_named_spares_what_runs_and_is_got_over() {
     let large = node.files().join("large.tar");
     File::create(&large).unwrap().set_len(200 << 20).unwrap();
     let refused = node.fails(1, &["import", large.to_str().unwrap(), "large"]);
-    assert!(refused.contains("is full but for the last"), "{refused}");
+    assert!(refused.contains("the disk is full (the last"), "{refused}");
     node.file("Dockerfile", "FROM scratch\nCOPY large.tar /\n");
     let refused = node.fails(1, &["build", node.files().to_str().unwrap()]);
-    assert!(refused.contains("is full but for the last"), "{refused}");
+    assert!(refused.contains("the disk is full (the last"), "{refused}");
     let ballast = node.data_dir().join("ballast");
     fill(&ballast);
 
@@ -52,7 +52,7 @@ fn a_full_disk_is_named_spares_what_runs_and_is_got_over() {
     let lines_before = lines();
 
     std::fs::remove_file(&ballast).unwrap();
-    node.wait_for("lines are kept again", || lines() > lines_before);
+    node.wait_for("log lines are stored again", || lines() > lines_before);
     node.orca(&["down", "-v", "-f", file.to_str().unwrap()]);
     node.orca(&["rm", "-f", "late"]);
     remains::wait_until_again(&node, &before, "after the disk was full");

@@ -39,16 +39,16 @@ fn hooks_run_at_their_turns() {
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap()], args].concat());
     let order = || node.ok(&["run", "--rm", "-v", "hooked_log:/log", "busybox", "cat", "/log/order"]);
     compose(&["up", "-d"]);
-    node.wait_for("the dependent has begun", || order().contains("dependent"));
+    node.wait_for("the dependent service has started", || order().contains("dependent"));
     let begun = "post 1000 /tmp container hook\ndependent\n";
     assert_eq!(order(), begun, "a dependent waits for the hooks");
     compose(&["stop", "-t", "30", "db"]);
-    assert_eq!(order(), format!("{begun}pre\nlast\nterm\n"), "one that fails keeps nothing from ending");
+    assert_eq!(order(), format!("{begun}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
     compose(&["start", "db"]);
-    node.wait_for("its hooks run again", || order().matches("post").count() == 2);
+    node.wait_for("the post_start hooks run again", || order().matches("post").count() == 2);
     compose(&["kill", "db"]);
-    node.wait_for("it has ended", || compose(&["ps", "-q"]).lines().count() == 1);
-    assert_eq!(order().matches("pre").count(), 1, "what is killed has no time for hooks");
+    node.wait_for("db has exited", || compose(&["ps", "-q"]).lines().count() == 1);
+    assert_eq!(order().matches("pre").count(), 1, "kill skips the pre_stop hooks");
     compose(&["down", "-v"]);
 }
 
@@ -71,10 +71,10 @@ services:
     let told = node.fails(1, &["up", "-d", "-f", file]);
     assert!(told.contains("failing-app-1: post_start hook 1"), "{told}");
     assert!(told.contains("exited with status 3: the table is locked"), "{told}");
-    assert!(node.ok(&["ps", "-q"]).is_empty(), "it has failed when it has ended, and not before");
+    assert!(node.ok(&["ps", "-q"]).is_empty(), "up fails only after the container has exited");
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
-    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "once it is mended, up goes on");
+    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the hook is fixed");
     node.ok(&["down", "-f", file]);
 }
 
@@ -94,7 +94,7 @@ services:
     let file = node.file("compose.yml", text).display().to_string();
     node.ok(&["stack", "deploy", "-q", "-c", &file, "shop"]);
     node.ok(&["service", "rm", "shop_web"]);
-    node.wait_for("its container is gone", || node.ok(&["ps", "-aq"]).is_empty());
+    node.wait_for("the container is removed", || node.ok(&["ps", "-aq"]).is_empty());
 }
 
 #[test]
@@ -119,20 +119,20 @@ volumes: {log: {}}
     let log = node.data_dir().join("volumes/cut_log/_data");
     let order = || std::fs::read_to_string(log.join("order")).unwrap_or_default();
     let mut up = node.orca_command(&["up", "-d", "-f", &file]).spawn().unwrap();
-    node.wait_for("the second hook is under way", || order() == "first\nsecond\n");
+    node.wait_for("the second hook is running", || order() == "first\nsecond\n");
     node.kill_daemon();
     node.start_daemon();
-    node.wait_for("it is begun again", || order() == "first\nsecond\nsecond\n");
+    node.wait_for("the second hook is restarted", || order() == "first\nsecond\nsecond\n");
     std::fs::write(log.join("go"), "").unwrap();
-    assert!(up.wait().unwrap().success(), "it has waited on");
-    assert_eq!(order(), "first\nsecond\nsecond\ndone\n", "each has ended once");
+    assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
+    assert_eq!(order(), "first\nsecond\nsecond\ndone\n", "each hook completed once");
     let mut stop = node.orca_command(&["compose", "-f", &file, "stop"]).spawn().unwrap();
-    node.wait_for("the hook before the stop is under way", || order().ends_with("bye\n"));
+    node.wait_for("the pre_stop hook is running", || order().ends_with("bye\n"));
     node.kill_daemon();
     node.start_daemon();
-    node.wait_for("it is begun again", || order().ends_with("bye\nbye\n"));
+    node.wait_for("the pre_stop hook is restarted", || order().ends_with("bye\nbye\n"));
     std::fs::write(log.join("leave"), "").unwrap();
-    assert!(stop.wait().unwrap().success(), "it has waited on");
+    assert!(stop.wait().unwrap().success(), "stop kept waiting across the daemon restart");
     assert_eq!(node.ok(&["ps", "-q"]), "");
     assert!(order().ends_with("bye\nbye\nleft\n"), "{}", order());
     node.ok(&["down", "-v", "-f", &file]);
@@ -174,33 +174,37 @@ fn steps_pass_once_before_any_replica_starts() {
     let order = || std::fs::read_to_string(&log).unwrap_or_default();
     let steps = "up\n1000 /tmp service step 0\nlast\n";
     compose(&["up", "-d"]);
-    node.wait_for("both replicas have begun", || order().matches("app").count() == 2);
-    assert_eq!(order(), format!("{steps}app\napp\n"), "in their order, once, before the service");
+    node.wait_for("both replicas have started", || order().matches("app").count() == 2);
+    assert_eq!(order(), format!("{steps}app\napp\n"), "the steps run once, in order, before the service");
     compose(&["up", "-d"]);
     compose(&["up", "-d", "--scale", "app=3"]);
     compose(&["restart", "app"]);
     compose(&["stop", "app"]);
     compose(&["start", "app"]);
-    node.wait_for("they have begun again", || order().matches("app").count() == 9);
-    assert_eq!(order().matches("last").count(), 1, "what has passed is not run again");
+    node.wait_for("the replicas have started again", || order().matches("app").count() == 9);
+    assert_eq!(order().matches("last").count(), 1, "completed steps are not run again");
     assert_eq!(compose(&["config", "--images"]), "busybox\nbusybox:other\n");
-    assert_eq!(compose(&["exec", "-T", "--index", "1", "app", "pwd"]), "/tmp\n", "in the service's own container");
+    assert_eq!(
+        compose(&["exec", "-T", "--index", "1", "app", "pwd"]),
+        "/tmp\n",
+        "exec runs in the service's container, not in a step's"
+    );
     assert_eq!(compose(&["run", "--rm", "-T", "app", "true"]), "");
-    assert_eq!(order().matches("last").count(), 1, "run is no start of the service");
+    assert_eq!(order().matches("last").count(), 1, "compose run does not trigger the steps");
     compose(&["up", "-d", "--force-recreate", "--no-deps", "app"]);
-    assert_eq!(order().matches("last").count(), 2, "a service made anew has its steps again");
+    assert_eq!(order().matches("last").count(), 2, "a recreated service runs its steps again");
     node.file("compose.yml", &STEPS.replace("echo last", "echo changed"));
     compose(&["up", "-d"]);
-    assert_eq!(order().matches("changed").count(), 1, "so has one whose steps have changed");
+    assert_eq!(order().matches("changed").count(), 1, "a service whose steps changed runs them again");
     let two = STEPS.split("      - command: [sh, -c, \"echo last").next().unwrap().to_owned() + "volumes: {log: {}}\n";
     node.file("compose.yml", &two);
     compose(&["up", "-d"]);
     assert!(
         !compose(&["ps", "-aq"]).is_empty() && !node.ok(&["ps", "-a"]).contains("pre_start-2"),
-        "a step that is gone"
+        "the container of a deleted step is removed"
     );
     compose(&["down", "app"]);
-    assert!(!node.ok(&["ps", "-a"]).contains("app"), "steps go with their service");
+    assert!(!node.ok(&["ps", "-a"]).contains("app"), "step containers are removed with their service");
     compose(&["down", "-v"]);
 }
 
@@ -221,11 +225,14 @@ services:
     let file = file.to_str().unwrap();
     let told = node.fails(1, &["up", "-d", "-f", file]);
     assert!(told.contains("app-pre_start-0 exited with code 3"), "{told}");
-    assert!(node.ok(&["ps", "-q"]).is_empty(), "neither the service nor what depends on it has started");
-    assert!(node.ok(&["compose", "-f", file, "logs", "app"]).contains("the table is locked"), "its output stays");
+    assert!(node.ok(&["ps", "-q"]).is_empty(), "neither the service nor its dependents have started");
+    assert!(
+        node.ok(&["compose", "-f", file, "logs", "app"]).contains("the table is locked"),
+        "the step's logs are kept"
+    );
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
-    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "once it is mended, up goes on");
+    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the step is fixed");
     node.file("compose.yml", &text.replace("command: echo next", "command: echo next, per_replica: true"));
     let told = node.fails(1, &["up", "-d", "-f", file]);
     assert!(told.contains("compose.yml:8:") && told.contains("pre_start[1].per_replica"), "{told}");
@@ -252,12 +259,12 @@ volumes: {log: {}}
     let log = node.data_dir().join("volumes/mid_log/_data");
     let order = || std::fs::read_to_string(log.join("order")).unwrap_or_default();
     let mut up = node.orca_command(&["up", "-d", "-f", &file]).spawn().unwrap();
-    node.wait_for("the first step is under way", || order() == "first\n");
+    node.wait_for("the first step is running", || order() == "first\n");
     node.kill_daemon();
     std::fs::write(log.join("go"), "").unwrap();
     node.start_daemon();
-    assert!(up.wait().unwrap().success(), "it has waited on");
-    node.wait_for("the service has begun", || order().ends_with("app\n"));
-    assert_eq!(order(), "first\nsecond\napp\n", "each has run once");
+    assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
+    node.wait_for("the service has started", || order().ends_with("app\n"));
+    assert_eq!(order(), "first\nsecond\napp\n", "each step ran once");
     node.ok(&["down", "-v", "-f", &file]);
 }

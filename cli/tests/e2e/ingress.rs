@@ -223,7 +223,7 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
     let expected: Vec<&str> =
         all.iter().flat_map(|_| ["10.77.0.200", "10.77.0.200 3000", "fd77::200", "fd77::200 1000"]).collect();
     let mut found = Vec::new();
-    cluster.wait_for("all nodes answer", || {
+    cluster.wait_for("all nodes respond", || {
         found = heard(&every);
         found.iter().all(|text| !text.ends_with("Error"))
     });
@@ -292,7 +292,7 @@ fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
     let mut talk = Talk::start(cluster, &entry.address());
     let more = |talk: &mut Talk| {
         let (mut all, mut longest) = (0, 0);
-        cluster.wait_for("the connection goes on", || {
+        cluster.wait_for("the connection keeps receiving replies", || {
             let (count, took) = talk.heard();
             (all, longest) = (all + count, longest.max(took));
             all > 50
@@ -305,7 +305,7 @@ fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
     for host in [entry, home] {
         let successor = replace_netd(cluster, host);
         let longest = more(&mut talk).max(more(&mut talk));
-        eprintln!("handed over on {}: the longest answer took {longest} ms", host.name());
+        eprintln!("handover on {}: the slowest reply took {longest} ms", host.name());
         // WireGuard sessions are re-established immediately, without waiting for the peer's ten-second timeout.
         assert!(longest < 5_000, "{longest} ms");
         successors.push(successor);
@@ -314,14 +314,14 @@ fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
     for host in [entry, home] {
         let pid = netd(host);
         host.run(&["kill", "-9", &pid]);
-        cluster.wait_for("another one", || {
+        cluster.wait_for("a new netd is running", || {
             let now = netd(host);
             !now.is_empty() && now != pid
         });
         let longest = more(&mut talk);
-        eprintln!("killed on {}: the longest answer took {longest} ms", host.name());
+        eprintln!("kill on {}: the slowest reply took {longest} ms", host.name());
         assert!(longest < 5_000, "{longest} ms");
-        cluster.wait_for("new connections cross", answers);
+        cluster.wait_for("new connections are forwarded", answers);
     }
     for mut successor in successors {
         let _ = successor.wait();

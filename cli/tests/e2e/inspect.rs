@@ -53,7 +53,7 @@ fn whatever_has_the_name(node: &Node) {
     for (kind, name, words) in [
         ("service", "web", "No such service: web"),
         ("node", "self", "not part of a cluster"),
-        ("plugin", "web", "Orca has no plug-ins"),
+        ("plugin", "web", "Orca does not support plugins"),
     ] {
         let error = node.fails(1, &["inspect", "--type", kind, name]);
         assert!(error.contains(words), "{error}");

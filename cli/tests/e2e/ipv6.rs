@@ -81,7 +81,7 @@ fn a_network_of_both_families() {
     node.ok(&["run", "-d", "--name", "plain", "-p", "8083:80", PAGES[0], "httpd", "-f", "-h", "/etc"]);
     assert!(!node.orca(&["exec", "far", "ping", "-6", "-c", "1", "-w", "2", "fd00:77::99"]).status.success());
     assert_eq!(exec(&node, "plain", "ip -6 addr show dev eth0"), "");
-    node.wait_for("IPv6 leads to a container without", || node.get("http://[::1]:8083/passwd").is_some());
+    node.wait_for("an IPv6 client reaches an IPv4-only container", || node.get("http://[::1]:8083/passwd").is_some());
 
     // Connect and disconnect a running container.
     node.ok(&["network", "connect", "--ip6", "fd00:77::42", "dual", "far"]);
@@ -121,9 +121,9 @@ fn a_network_of_ipv6_alone_and_what_is_refused() {
     );
     assert!(
         !node.orca(&["exec", "web", "ping", "-6", "-c", "1", "-w", "1", "2001:db8::1"]).status.success(),
-        "internal"
+        "an internal network has no external access"
     );
-    node.wait_for("it is published", || node.get("http://[::1]:8080/passwd").is_some());
+    node.wait_for("the port is published", || node.get("http://[::1]:8080/passwd").is_some());
     assert!(node.get("http://127.0.0.1:8080/passwd").is_none());
     assert_eq!(node.ok(&["port", "web"]), "80/tcp -> [::]:8080\n");
 
@@ -132,21 +132,21 @@ fn a_network_of_ipv6_alone_and_what_is_refused() {
         (&["--ipv4=false"], "neither"),
         (&["--ipv6", "--subnet", "fe80::/64"], "link-local"),
         (&["--ipv6", "--subnet", &subnet], "network six"),
-        (&["--ipv6", "--subnet", "fd00:9::/64", "--gateway", "fd00:8::1"], "lies in none"),
+        (&["--ipv6", "--subnet", "fd00:9::/64", "--gateway", "fd00:8::1"], "is outside the network's subnets"),
     ] {
         let error = node.fails(1, &[&["network", "create"], args, &["bad"]].concat());
         assert!(error.contains(words), "{args:?}: {error}");
     }
     let fails = |args: &[&str]| node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
-    assert!(fails(&["--network", "bridge", "--ip6", "fd00:9::9"]).contains("no subnet of the family"));
+    assert!(fails(&["--network", "bridge", "--ip6", "fd00:9::9"]).contains("no subnet in the address family"));
     assert!(fails(&["--network", "six", "-p", "127.0.0.1:80:80"]).contains("no address of that family"));
-    assert!(fails(&["-p", "[::1]:53:53/sctp"]).contains("no SCTP"));
+    assert!(fails(&["-p", "[::1]:53:53/sctp"]).contains("SCTP ports cannot be published on ::1"));
     if !std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP") {
         assert!(fails(&["-p", "5060:5060/sctp"]).contains("no SCTP"));
     }
     // A host with IPv6 disabled.
     node.in_host(&["sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/lo/disable_ipv6"]);
-    assert!(node.fails(1, &["network", "create", "--ipv6", "bad"]).contains("this host has IPv6 off"));
+    assert!(node.fails(1, &["network", "create", "--ipv6", "bad"]).contains("IPv6 is disabled on this host"));
     node.in_host(&["sh", "-c", "echo 0 > /proc/sys/net/ipv6/conf/lo/disable_ipv6"]);
 }
 
@@ -200,7 +200,7 @@ fn a_projects_networks() {
     let page = format!("wget -qO- 'http://[{virtual_address}]/passwd'");
     assert!(exec(&node, "sixes-tool-1", &page).contains("root:"));
     let from_node = |node: &Node| node.get(&format!("http://[{virtual_address}]/passwd")).is_some();
-    assert!(from_node(&node), "the node itself has a way there, too");
+    assert!(from_node(&node), "the node itself can reach the VIP");
     assert!(node.get(&format!("http://[{virtual_address}]:81/passwd")).is_none());
     assert!(exec(&node, "sixes-tool-1", "ping -6 -c 1 -w 5 web").contains("1 packets received"));
     assert!(exec(&node, "sixes-tool-1", "ping -4 -c 1 -w 5 10.79.0.254").contains("1 packets received"));
@@ -209,5 +209,5 @@ fn a_projects_networks() {
     }
     node.ok(&["up", "-d", "-f", file]);
     node.ok(&["down", "-f", file]);
-    node.wait_for("its routes go", || !node.in_host(&["ip", "-6", "route"]).contains("fd00:79:"));
+    node.wait_for("the network's routes are removed", || !node.in_host(&["ip", "-6", "route"]).contains("fd00:79:"));
 }

@@ -34,7 +34,11 @@ fn namespaces_are_shared_as_asked() {
     {
         let link = format!("/proc/self/ns/{name}");
         assert_eq!(run(&[flag, "busybox", "readlink", &link]), own(name), "{flag}");
-        assert_ne!(run(&["--cgroupns=private", "busybox", "readlink", &link]), own(name), "its own {name}");
+        assert_ne!(
+            run(&["--cgroupns=private", "busybox", "readlink", &link]),
+            own(name),
+            "{name} is private by default"
+        );
     }
     assert_eq!(run(&["--userns=host", "busybox", "readlink", "/proc/self/ns/user"]), own("user"));
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
@@ -54,15 +58,15 @@ fn namespaces_are_shared_as_asked() {
         "-c",
         "echo hello > /dev/shm/greeting; sleep 1000",
     ]);
-    node.wait_for("the greeting is there", || {
+    node.wait_for("the donor has written to /dev/shm", || {
         node.orca(&["exec", "donor", "test", "-s", "/dev/shm/greeting"]).status.success()
     });
     assert_eq!(run(&["--ipc=container:donor", "busybox", "cat", "/dev/shm/greeting"]), "hello\n");
     run(&["--ipc=container:donor", "busybox", "sh", "-c", "echo back > /dev/shm/answer"]);
-    assert_eq!(node.ok(&["exec", "donor", "cat", "/dev/shm/answer"]), "back\n", "it is one file system");
+    assert_eq!(node.ok(&["exec", "donor", "cat", "/dev/shm/answer"]), "back\n", "both containers share one /dev/shm");
     assert_eq!(run(&["--pid=container:donor", "busybox", "cat", "/proc/1/comm"]), "sleep\n");
     node.fails(3, &["run", "--rm", "--pid=container:donor", "busybox", "sh", "-c", "exit 3"]);
-    assert_eq!(node.ok(&["exec", "donor", "cat", "/proc/1/comm"]), "sleep\n", "the donor has survived it");
+    assert_eq!(node.ok(&["exec", "donor", "cat", "/proc/1/comm"]), "sleep\n", "the donor is still running");
     assert!(run(&["--ipc=none", "busybox", "sh", "-c", "grep -c ' /dev/shm ' /proc/mounts || true"]).starts_with('0'));
 
     node.ok(&["run", "-d", "--name", "private", "busybox", "sleep", "1000"]);
@@ -231,7 +235,7 @@ fn what_cannot_be_had_is_refused_by_name() {
         (&["--network", "host", "--sysctl", "net.core.somaxconn=1"], "the host's"),
         (&["--uts", "host", "--hostname", "x"], "hostname"),
         (&["--ipc", "host", "--shm-size", "1m"], "shm_size"),
-        (&["--cpuset-cpus", "4000"], "the node has 0"),
+        (&["--cpuset-cpus", "4000"], "available on this node: 0"),
         (&["--cpus", "1", "--cpu-quota", "5000"], "cpu_quota"),
         (&["--blkio-weight", "3"], "10 to 1000"),
         (&["--cgroup-parent", "../x"], "cgroup_parent"),
@@ -252,7 +256,9 @@ fn compose_services_share_namespaces() {
     let file = node.file("compose.yaml", "name: share\nservices:\n  donor:\n    image: busybox\n    ipc: shareable\n    command: sh -c 'echo hi > /dev/shm/x; exec sleep 1000'\n    stop_grace_period: 0s\n  guest:\n    image: busybox\n    pid: service:donor\n    ipc: service:donor\n    oom_score_adj: 5\n    command: sh -c 'while ! test -s /dev/shm/x; do sleep 0.1; done; cat /dev/shm/x /proc/1/comm; sleep 1000'\n");
     let file = file.to_str().unwrap();
     node.ok(&["compose", "-f", file, "up", "-d"]);
-    node.wait_for("the guest has seen it", || node.ok(&["logs", "share-guest-1"]) == "hi\nsleep\n");
+    node.wait_for("the guest sees the donor's IPC and PID namespaces", || {
+        node.ok(&["logs", "share-guest-1"]) == "hi\nsleep\n"
+    });
     node.ok(&["compose", "-f", file, "down"]);
 }
 

@@ -26,7 +26,7 @@ pub struct Seen(BTreeMap<String, String>);
 impl Seen {
     fn of(text: &str, errors: &str) -> Self {
         let text = text.replace('\r', "");
-        assert!(text.contains("== done"), "it did not come to its end:\n{text}\n{errors}");
+        assert!(text.contains("== done"), "the guest script did not finish:\n{text}\n{errors}");
         let sections = text.split("== ").skip(1).filter_map(|section| section.split_once('\n'));
         Self(sections.map(|(name, text)| (name.to_owned(), text.to_owned())).collect())
     }
@@ -98,7 +98,7 @@ pub fn user_mode(dir: &Path, cluster: &Cluster) -> Seen {
 pub fn debian(dir: &Path, arguments: &str) -> Seen {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/kernel");
-    assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "Debian's kernel can't be had");
+    assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
     // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap();
@@ -108,7 +108,7 @@ pub fn debian(dir: &Path, arguments: &str) -> Seen {
         if text.contains("== ") {
             return Seen::of(&text, &errors);
         }
-        eprintln!("KVM does not work here, so that the machine is emulated: {errors}");
+        eprintln!("KVM does not work here, falling back to emulation: {errors}");
     }
     let (text, errors) = emulate(dir, &kernel, arguments, "tcg,thread=multi");
     Seen::of(&text, &errors)

@@ -26,10 +26,13 @@ fn a_container_counts_on_while_the_daemon_is_killed_twenty_times() {
             rows.contains("\"steady-web-1\"") && rows.contains("\"steady-ask-1\"")
         };
         while !right(&node) {
-            assert!(begin.elapsed() < Duration::from_secs(1), "ps is right a second after the restart (round {round})");
+            assert!(
+                begin.elapsed() < Duration::from_secs(1),
+                "ps is correct within a second of the restart (round {round})"
+            );
         }
         let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch("web")]);
-        assert!(found.contains("root"), "names are answered");
+        assert!(found.contains("root"), "names resolve");
     }
     assert_eq!(node.ok(&["wait", "counter"]), "37\n");
     let output = node.orca(&["logs", "counter"]);

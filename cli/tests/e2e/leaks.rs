@@ -49,7 +49,7 @@ fn containers_leave_nothing_behind() {
     let descriptors = (remains::descriptors(daemon), remains::descriptors(netd));
     round(&names(count));
     remains::wait_until_again(&node, &before.0, "after all containers were removed");
-    assert_eq!(disk(), before.1, "bytes of disk");
+    assert_eq!(disk(), before.1, "disk usage in bytes");
     assert_eq!(remains::netd(&node), Some(netd));
     node.wait_for("no descriptor is left open", || {
         remains::descriptors(daemon) <= descriptors.0 && remains::descriptors(netd) <= descriptors.1
@@ -161,7 +161,7 @@ secrets: { word: { file: ./word } }
     node.ok(&["run", "-d", "-p", "8092:80/udp", "-v", "/anonymous", "busybox", "sleep", "1000"]);
     node.ok(&["network", "create", "-d", "macvlan", "--subnet", "198.51.100.0/24", "-o", "parent=lan0", "lan"]);
     node.ok(&["run", "-d", "--network", "lan", "--tmpfs", "/t", "busybox", "sleep", "1000"]);
-    assert_ne!(listings(&node), before, "it does make something");
+    assert_ne!(listings(&node), before, "the node has changed the host's state");
     let key = node.key();
     node.reset();
     assert_eq!(listings(&node), before);

@@ -29,8 +29,11 @@ fn a_macvlan_network() {
     node.ok(&["run", "-d", "--name", "web", "--network", "lan", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--name", "tool", "--network", "name=lan,ip=192.0.2.99", "busybox", "sleep", "1000"]);
     let check = |node: &Node| {
-        assert!(exec(node, "tool", "wget -qO- http://web/passwd").contains("root:"), "by name");
-        assert!(exec(node, "web", "ip addr show dev eth0").contains("192.0.2.64/24"), "of the range");
+        assert!(
+            exec(node, "tool", "wget -qO- http://web/passwd").contains("root:"),
+            "the container is reachable by name"
+        );
+        assert!(exec(node, "web", "ip addr show dev eth0").contains("192.0.2.64/24"), "the address is from --ip-range");
         assert!(exec(node, "web", "ip route").contains("default via 192.0.2.1"));
     };
     check(&node);
@@ -51,7 +54,7 @@ fn a_macvlan_network() {
     if tagged.status.success() {
         assert!(node.in_host(&["ip", "-d", "link"]).contains("id 50"));
         node.ok(&["network", "rm", "tagged"]);
-        node.wait_for("the VLAN's device goes", || !node.in_host(&["ip", "-d", "link"]).contains("lan0.50"));
+        node.wait_for("the VLAN interface is deleted", || !node.in_host(&["ip", "-d", "link"]).contains("lan0.50"));
     } else {
         let error = String::from_utf8(tagged.stderr).unwrap();
         assert!(error.contains("VLAN 50"), "{error}");
@@ -65,7 +68,7 @@ fn a_macvlan_network() {
     } else {
         let error = String::from_utf8(made.stderr).unwrap();
         assert!(
-            error.contains("create ipvlan device") && !node.in_host(&["ip", "link"]).contains("orcatry"),
+            error.contains("create ipvlan interface") && !node.in_host(&["ip", "link"]).contains("orcatry"),
             "{error}"
         );
     }
@@ -104,9 +107,9 @@ fn a_container_has_names_of_its_own_for_others() {
         node.orca(&["exec", from, "ping", "-c", "1", "-w", "5", name]).status.success()
     };
     assert!(pings(&node, "linker", "store") && pings(&node, "linker", "database"));
-    assert!(!pings(&node, "plain", "store"), "a link is one container's own");
+    assert!(!pings(&node, "plain", "store"), "only the linking container resolves the alias");
     node.ok(&["rename", "database", "renamed"]);
-    assert!(pings(&node, "linker", "store"), "it follows the container");
+    assert!(pings(&node, "linker", "store"), "the link follows a rename");
     assert!(!exec(&node, "linker", "env").contains("STORE_"), "no environment variables");
     let links = node.ok(&["inspect", "-f", "{{json (index .NetworkSettings.Networks \"net-one\").Links}}", "linker"]);
     assert!(links.contains(":store"), "{links}");
@@ -162,7 +165,7 @@ fn a_projects_bridge_device_and_macvlan() {
     let error = node.fails(1, &["network", "create", "-o", "com.docker.network.bridge.name=lan0", "bad"]);
     assert!(error.contains("device lan0 already"), "{error}");
     node.ok(&["down", "-f", file]);
-    node.wait_for("the bridge goes", || !node.in_host(&["ip", "link"]).contains("br-linked"));
+    node.wait_for("the bridge is deleted", || !node.in_host(&["ip", "link"]).contains("br-linked"));
 }
 
 #[test]
@@ -225,7 +228,7 @@ services:
         (
             "--network",
             "name=front,driver-opt=com.docker.network.endpoint.sysctls=kernel.x=1",
-            "no parameter of a device",
+            "invalid interface sysctl",
         ),
         (
             "--network",

@@ -28,7 +28,7 @@ pub struct Lost {
     /// Time when the connection was established, or `None` if connecting failed.
     pub connected: Option<Instant>,
     /// The target, timing and error, for assertion messages.
-    #[expect(dead_code, reason = "Debug shows it")]
+    #[expect(dead_code, reason = "only read through Debug")]
     pub reason: String,
 }
 
@@ -76,7 +76,10 @@ impl Load {
     pub fn end(self) -> Tally {
         self.ends.store(true, Ordering::Relaxed);
         let tally = self.thread.join().unwrap();
-        eprintln!("{} answered, {} of them again, the longest after {:?}", tally.answered, tally.again, tally.longest);
+        eprintln!(
+            "{} requests succeeded, {} of them after a retry; highest latency {:?}",
+            tally.answered, tally.again, tally.longest
+        );
         tally
     }
 }

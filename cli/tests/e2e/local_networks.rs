@@ -75,7 +75,7 @@ fn a_network_is_made_used_and_removed_as_in_docker() {
         assert_eq!(network["Labels"]["tier"], "web");
         let containers = network["Containers"].as_object().unwrap();
         let of = |name: &str| containers.values().find(|container| container["Name"] == name).unwrap().clone();
-        assert_eq!(of("web")["IPv4Address"], "10.77.0.129/24", "the range's first that is nobody's");
+        assert_eq!(of("web")["IPv4Address"], "10.77.0.129/24", "the first free address of the range");
         assert_eq!(of("web")["MacAddress"], "02:42:0a:4d:00:81");
         assert_eq!(of("fixed")["IPv4Address"], "10.77.0.40/24");
         assert!(knows(node, "fixed", "site") && knows(node, "web", "fixed"));
@@ -93,9 +93,9 @@ fn a_network_is_made_used_and_removed_as_in_docker() {
     assert_eq!(node.ok(&["network", "rm", "front"]), "front\n");
     assert!(node.fails(125, &["run", "--rm", "--network", "front", "busybox", "true"]).contains("front"));
     let routed = |node: &Node| node.in_host(&["ip", "route"]).contains("10.77.");
-    node.wait_for("its route goes", || !routed(&node));
+    node.wait_for("the network's route is removed", || !routed(&node));
     node.ok(&["network", "create", "--subnet", "10.77.0.0/24", "left"]);
-    node.wait_for("a route comes", || routed(&node));
+    node.wait_for("the network's route is added", || routed(&node));
     node.ok(&["system", "reset", "--force"]);
     node.kill_daemon();
     assert!(!routed(&node));
@@ -190,7 +190,7 @@ fn a_container_shares_the_network_of_another() {
     }
     node.ok(&["stop", "-t", "0", "web"]);
     assert!(
-        node.fails(125, &["run", "--rm", "--network", "container:web", "busybox", "true"]).contains("does not run")
+        node.fails(125, &["run", "--rm", "--network", "container:web", "busybox", "true"]).contains("is not running")
     );
     assert!(node.fails(125, &["run", "--rm", "--network", "container:nobody", "busybox", "true"]).contains("nobody"));
     let file = node.file(
@@ -215,11 +215,11 @@ fn a_container_shares_the_network_of_another() {
     let before = namespace(&node, "pair-web-1");
     node.ok(&["compose", "-f", file, "restart", "web"]);
     assert_ne!(namespace(&node, "pair-web-1"), before);
-    node.wait_for("they share it again", || share(&node, "pair-side-1", "pair-web-1"));
+    node.wait_for("the namespace is shared again", || share(&node, "pair-side-1", "pair-web-1"));
     let text = std::fs::read_to_string(&path).unwrap();
     node.file("compose.yml", &text.replace("ports:", "environment: {NEW: one}, ports:"));
     node.ok(&["up", "-d", "-f", file]);
-    node.wait_for("they share what was made anew", || share(&node, "pair-side-1", "pair-web-1"));
+    node.wait_for("the recreated container's namespace is shared", || share(&node, "pair-side-1", "pair-web-1"));
     node.ok(&["down", "-f", file]);
     let sleep = ["busybox", "sleep", "1000"];
     node.ok(&[&["run", "-d", "--restart", "always", "--name", "owner"][..], &sleep].concat());
@@ -230,7 +230,7 @@ fn a_container_shares_the_network_of_another() {
     node.kill_daemon();
     std::process::Command::new("kill").args(["-9", pid.trim()]).status().unwrap();
     node.start_daemon();
-    node.wait_for("they share it again", || share(&node, "owner", "guest"));
+    node.wait_for("the namespace is shared again", || share(&node, "owner", "guest"));
 }
 
 #[test]
@@ -276,16 +276,19 @@ fn a_project_keeps_apart_from_what_the_host_has() {
     };
     assert!(up("").status.success());
     let address = exec(&node, "near-web-1", "ip -4 addr show eth0");
-    assert!(address.contains("inet 10.128.33."), "of 10.128.32.0/20, behind the managers' bridge: {address}");
+    assert!(
+        address.contains("inet 10.128.33."),
+        "the subnet is 10.128.32.0/20, the next one after the managers' bridge: {address}"
+    );
     assert!(node.in_host(&["ip", "route", "get", "10.128.0.9"]).contains("dev lan"));
     let refused = up("networks: { default: { ipam: { config: [{ subnet: 10.128.8.0/24 }] } } }\n");
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && error.contains("10.128.0.0/20") && error.contains("device lan"), "{error}");
     // If the host later gets an overlapping address, a warning is printed and the project keeps running.
     node.in_host(&["ip", "address", "add", "10.128.32.200/28", "dev", "lan"]);
-    node.wait_for("it is told", || {
+    node.wait_for("the overlap is reported", || {
         let run = node.orca(&["run", "--rm", "busybox", "true"]);
-        String::from_utf8_lossy(&run.stderr).contains("network near_default lies over what the host has")
+        String::from_utf8_lossy(&run.stderr).contains("network near_default conflicts with the host")
     });
     assert!(exec(&node, "near-web-1", "ip route").contains("default"));
 }

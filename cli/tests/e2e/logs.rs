@@ -31,12 +31,12 @@ fn a_follower_sees_every_line_once_through_many_rotations() {
     let expected: Vec<u32> = (1..=lines).collect();
     assert!(numbers(&String::from_utf8(output.stdout).unwrap()) == expected, "every line once, in order");
     let log = inspect(&node, "writer", "LogPath");
-    assert!(std::path::Path::new(&format!("{log}.40.gz")).exists(), "it was rotated and compressed many times");
+    assert!(std::path::Path::new(&format!("{log}.40.gz")).exists(), "the log was rotated and compressed many times");
 
     assert!(numbers(&node.ok(&["logs", "writer"])) == expected);
     assert!(
         numbers(&node.ok(&["logs", "-n", "30000", "writer"])) == expected[30_000..],
-        "a tail that begins in compressed files"
+        "--tail can start in a compressed file"
     );
     assert_eq!(numbers(&node.ok(&["logs", "--tail", "3", "writer"])), [59_998, 59_999, 60_000]);
     let stamped = node.ok(&["logs", "-t", "writer"]);
@@ -88,18 +88,18 @@ fn lines_come_with_what_belongs_to_them() {
     let output = node.orca(&["logs", "-t", "--details", "one"]);
     let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
     let front = "STAGE=test,tag=one,team=a+b ";
-    assert!(stdout.ends_with("x\n") && stdout.lines().count() == 1, "one line, of several pieces");
+    assert!(stdout.ends_with("x\n") && stdout.lines().count() == 1, "a long line is reassembled from its chunks");
     assert_eq!(stdout.len(), 31 + front.len() + 50_001);
     assert!(stdout[31..].starts_with(front) && stderr[31..].starts_with(front), "{stderr}");
     assert!(stderr.ends_with("error\n"));
 
     node.ok(&["run", "--name", "silent", "--log-driver", "none", "busybox", "echo", "hello"]);
-    assert!(node.fails(1, &["logs", "silent"]).contains("keeps no files"));
+    assert!(node.fails(1, &["logs", "silent"]).contains("stores no files"));
     node.ok(&["run", "--name", "small", "--log-driver", "local", "busybox", "echo", "hello"]);
     assert_eq!(node.ok(&["logs", "small"]), "hello\n");
     for (args, words) in [
         (["--log-driver", "gelf"], "\"gelf\" is not supported"),
-        (["--log-opt", "max-file=3"], "it needs max-size"),
+        (["--log-opt", "max-file=3"], "requires max-size"),
         (["--log-opt", "tag={{.Nonsense}}"], ".Nonsense"),
         (["--log-opt", "fluentd-address=x"], "fluentd-address"),
     ] {
@@ -141,7 +141,7 @@ fn the_journal_and_syslog_get_every_line_and_logs_still_reads() {
     {
         assert!(entries[0].contains(field), "{field}: {}", entries[0]);
     }
-    assert_eq!(node.ok(&["logs", "entry"]), "out\n", "a copy is kept");
+    assert_eq!(node.ok(&["logs", "entry"]), "out\n", "a local copy is kept for orca logs");
 
     let server_path = dir.path().join("syslog");
     let server = UnixListener::bind(&server_path).unwrap();
@@ -202,7 +202,7 @@ fn floods_and_deaf_containers_leave_others_alone() {
     let mut stdin = deaf.stdin.take().unwrap();
     let feeder = std::thread::spawn(move || while stdin.write_all(&[b'x'; 65536]).is_ok() {});
     let mut reader = node.orca_command(&["logs", "-f", "flood"]).stdout(Stdio::null()).spawn().unwrap();
-    node.wait_for("both run", || node.ok(&["ps", "-q"]).lines().count() == 2);
+    node.wait_for("both containers are running", || node.ok(&["ps", "-q"]).lines().count() == 2);
     for round in 0..5 {
         let begin = Instant::now();
         node.ok(&["run", "--rm", "busybox", "true"]);
@@ -234,7 +234,7 @@ services:
     );
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap()], args].concat());
     compose(&["up", "-d"]);
-    node.wait_for("all is written", || compose(&["logs", "web"]).matches("two").count() == 2);
+    node.wait_for("both replicas have logged their lines", || compose(&["logs", "web"]).matches("two").count() == 2);
     let mut lines: Vec<String> = compose(&["logs"]).lines().map(str::to_owned).collect();
     lines.sort();
     assert_eq!(lines, ["web-1  | one", "web-1  | two", "web-2  | one", "web-2  | two"]);
@@ -250,11 +250,11 @@ services:
     let mut follower = node.orca_command(&["compose", "-f", file.to_str().unwrap(), "logs", "-f", "--tail", "1"]);
     let mut follower = follower.stdout(told.reopen().unwrap()).spawn().unwrap();
     let count = |words: &str| std::fs::read_to_string(told.path()).unwrap().matches(words).count();
-    node.wait_for("what was there is shown", || count("two\n") == 2);
+    node.wait_for("the existing lines are printed", || count("two\n") == 2);
     compose(&["up", "-d", "--scale", "web=3"]);
-    node.wait_for("a new one is followed", || count("web-3  | two\n") == 1);
+    node.wait_for("the new replica is followed", || count("web-3  | two\n") == 1);
     compose(&["restart", "web"]);
-    node.wait_for("all are followed on", || count("two\n") == 6);
+    node.wait_for("all replicas are followed after the restart", || count("two\n") == 6);
     compose(&["down"]);
     assert!(follower.wait().unwrap().success());
     assert_eq!((count("one\n"), count("two\n")), (4, 6));

@@ -59,7 +59,7 @@ fn deploy(cluster: &Cluster, replicas: usize) {
         std::fs::write(file.path(), text).unwrap();
         host.ok(&["stack", "deploy", "--detach", "-c", file.path().to_str().unwrap(), "shop"]);
         let nodes = || host.ok(&["stack", "ps", "shop", "--format", "{{.Node}}"]);
-        cluster.wait_for("each task has its node", || nodes().split_whitespace().count() == count * replicas);
+        cluster.wait_for("every task is assigned to a node", || nodes().split_whitespace().count() == count * replicas);
     }
 }
 
@@ -73,7 +73,7 @@ fn container_on(host: &Host, service: &str) -> Option<String> {
 fn elsewhere<'a>(cluster: &'a Cluster, service: &str, than: Option<&Host>) -> (&'a Host, String) {
     let others = cluster.hosts.iter().filter(|host| than.is_none_or(|than| than.name() != host.name()));
     let mut found = others.filter_map(|host| Some((host, container_on(host, service)?)));
-    found.next().unwrap_or_else(|| panic!("no {service} elsewhere"))
+    found.next().unwrap_or_else(|| panic!("no other host runs {service}"))
 }
 
 /// Runs a script in a container and returns its trimmed stdout, ignoring failure.
@@ -128,7 +128,7 @@ pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
     let mut said = BufReader::new(capture.stderr.take().unwrap());
     listens(&mut said);
     work();
-    host.on_its_network(|| {
+    host.in_netns(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         socket.set_broadcast(true).unwrap();
         socket.send_to(LAST, "10.77.0.255:9").unwrap();
@@ -136,7 +136,7 @@ pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
     let mut file = capture.stdout.take().unwrap();
     let mut read = |length: usize| {
         let mut bytes = vec![0; length];
-        file.read_exact(&mut bytes).expect("tcpdump sees what is sent in the clear");
+        file.read_exact(&mut bytes).expect("tcpdump captures the plaintext marker");
         bytes
     };
     // pcap-savefile(5): a file header, then a header with the length before each packet.
@@ -151,8 +151,8 @@ pub fn plain_packets(host: &Host, work: impl FnOnce()) -> u64 {
     drop(file);
     let _ = Command::new("kill").arg(capture.id().to_string()).status();
     let _ = capture.wait();
-    assert!(total >= 3_000_000, "only {total} bytes were on the cable");
-    plain.checked_sub(1).expect("what is sent in the clear is found")
+    assert!(total >= 3_000_000, "only {total} bytes were captured");
+    plain.checked_sub(1).expect("the plaintext marker is counted")
 }
 
 /// Returns a command that runs iperf3 in a container's network namespace.
@@ -192,7 +192,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
     assert!(refused.contains("network other") && refused.contains("of network data"), "{refused}");
     let listed = ["network", "ls", "--filter", "label=tier=data", "--format", "{{.Name}} {{.Driver}} {{.Scope}}"];
     assert_eq!(manager.ok(&listed), "data overlay swarm\n");
-    cluster.wait_for("the worker has it", || worker.orca(&["network", "inspect", "data"]).status.success());
+    cluster.wait_for("the worker has the network", || worker.orca(&["network", "inspect", "data"]).status.success());
     let db = ["run", "-d", "--name", "db", "--hostname", "db", "--network", "data", "--network-alias", "store"];
     worker.ok(&[&db[..], &["--ip", "10.99.0.10", "busybox", "sh", "-c", &ANSWER.replace("$$", "$")]].concat());
     // A stack, a service and a container on another node share the network and resolve the names on it.
@@ -210,7 +210,7 @@ fn a_network_made_by_command(cluster: &Cluster) {
             let id = manager.ok(&["ps", "-q", "--filter", &format!("name={asker}")]);
             answers(manager, id.trim(), name, 1).first().is_some_and(|(who, _)| who == "db")
         };
-        cluster.wait_for("it is found on the other node", finds);
+        cluster.wait_for("db is reachable from the other node", finds);
     }
     let refused = manager.fails(&["network", "rm", "data"]);
     for user in ["service one_ask", "service two", "container db on node host2", "container three on node host1"] {
@@ -255,12 +255,12 @@ fn chooses_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
     let free = Ipv4Addr::from_bits(gateway.parse::<Ipv4Addr>().unwrap().to_bits() + 7).to_string();
     worker.ok(&["network", "connect", "--ip", &free, "data", "db"]);
     let is_found = |name: &str| answers(manager, "three", name, 1).first().is_some_and(|(who, _)| who == "db");
-    cluster.wait_for("it is found in the other node's part", || is_found(&free) && is_found("db"));
+    cluster.wait_for("db is reachable at an address in the other node's block", || is_found(&free) && is_found("db"));
     let refused = manager.fails(&run(free.as_str()));
     assert!(refused.contains("container db"), "{refused}");
     // An address is released on disconnect, and when its container exits.
     manager.ok(&run("10.99.0.10"));
-    cluster.wait_for("the address is given back", || worker.orca(&run("10.99.0.10")).status.success());
+    cluster.wait_for("the address is released", || worker.orca(&run("10.99.0.10")).status.success());
 }
 
 /// Checks what both nodes report about the service `far`, which runs only on the worker, before and after it is scaled
@@ -268,13 +268,13 @@ fn chooses_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
 fn tells_of_services(cluster: &Cluster, manager: &Host, worker: &Host) {
     let task = worker.ok(&["ps", "-q", "--filter", "name=far"]);
     let mut vip = String::new();
-    cluster.wait_for("its name leads somewhere", || {
+    cluster.wait_for("the service name resolves", || {
         vip = within(worker, task.trim(), "nslookup -type=a far | sed -n 's/^Address: //p' | head -n 1");
         !vip.is_empty()
     });
     let version = |host: &Host, tasks: usize| {
         let mut far = Value::Null;
-        cluster.wait_for("its tasks serve", || {
+        cluster.wait_for("the service's tasks are serving", || {
             let told = host.ok(&["network", "inspect", "-v", "there"]);
             far = serde_json::from_str::<Value>(&told).unwrap()[0]["Services"]["far"].clone();
             far.to_string().matches("\"Serves\":true").count() == tasks
@@ -369,7 +369,7 @@ pub fn replace_netd(cluster: &Cluster, host: &Host) -> Child {
     let before = netd(host);
     let mut command = host.run_command(host.program().to_str().unwrap());
     let successor = command.args(["netd", "--run-dir", &run_dir(host), "--takeover"]).spawn().unwrap();
-    cluster.wait_for("a successor", || {
+    cluster.wait_for("the new netd has taken over", || {
         let now = netd(host);
         let is_gone = || host.run(&["sh", "-c", &format!("kill -0 {before} 2>&1 || echo gone")]).contains("gone");
         !now.is_empty() && now != before && is_gone()
@@ -386,12 +386,12 @@ fn mends(cluster: &Cluster, first: &Host, asker: &str, second: &Host, there: &st
     let mut successor = replace_netd(cluster, second);
     assert!(reaches());
     let (count, longest) = pings.end();
-    eprintln!("handed over: {count} pings were answered, and none for {longest} ms");
+    eprintln!("handover: {count} pings got a reply, longest gap {longest} ms");
     // A loose bound. `make bench-net` measures this precisely.
     assert!(longest < 1_000, "{longest} ms");
     let device = first.run(&["sh", "-c", "ip -o link | sed -n 's/^[0-9]*: \\([^:]*mesh\\):.*/\\1/p'"]);
     first.run(&["ip", "link", "delete", device.trim()]);
-    cluster.wait_for("the device comes back, and with it the way", reaches);
+    cluster.wait_for("the interface is recreated and traffic flows", reaches);
     // Duplicate the first node's key, as happens when a running machine is cloned.
     let file = |host: &Host| format!("{}/secrets/mesh", run_dir(host));
     let kept = |host: &Host| serde_json::from_str::<Value>(&host.run(&["cat", &file(host)])).unwrap();
@@ -401,20 +401,21 @@ fn mends(cluster: &Cluster, first: &Host, asker: &str, second: &Host, there: &st
     second.run(&["kill", "-9", &netd(second)]);
     successor.wait().unwrap();
     let repairs = ["events", "--since", "1", "--until", "0s", "--filter", "event=repair"];
-    let is_told = || second.ok(&repairs).contains("another node had this one's key");
-    cluster.wait_for("it gets a key of its own", is_told);
-    cluster.wait_for("the others know it", reaches);
+    let is_told = || second.ok(&repairs).contains("another node was using this node's WireGuard key");
+    cluster.wait_for("the node generates a new key", is_told);
+    cluster.wait_for("the peers use the new key", reaches);
 }
 
 #[test]
 fn services_reach_each_other_across_nodes() {
     let mut cluster = start(3);
     deploy(&cluster, 3);
-    cluster
-        .wait_for("everything runs", || cluster.hosts.iter().all(|host| host.ok(&["ps", "-q"]).lines().count() == 3));
+    cluster.wait_for("all tasks are running", || {
+        cluster.hosts.iter().all(|host| host.ok(&["ps", "-q"]).lines().count() == 3)
+    });
     for host in &cluster.hosts {
         let Some(asker) = container_on(host, "ask") else { continue };
-        cluster.wait_for("all tasks of the service are heard", || is_heard(host, &asker, 3));
+        cluster.wait_for("all backends of the service respond", || is_heard(host, &asker, 3));
     }
     let (first, asker) = elsewhere(&cluster, "ask", None);
     let (second, web) = elsewhere(&cluster, "web", Some(first));
@@ -450,7 +451,7 @@ fn services_reach_each_other_across_nodes() {
     let plain = plain_packets(first, || {
         assert_eq!(within(first, &asker, &format!("{} | md5sum", ask(&there, "/big"))), sum);
     });
-    assert_eq!(plain, 0, "plain text on the cable");
+    assert_eq!(plain, 0, "plaintext packets on the wire");
     transfers(iperf3(first, &asker), iperf3(second, &web), &there);
     // Restarting the daemon loses no packets. At the same time, lower the path MTU to the other node.
     let pings = Pings::start(first, &asker, &there);
@@ -463,9 +464,9 @@ fn services_reach_each_other_across_nodes() {
     // Both ends lower their MTU to the path MTU minus 80 bytes of mesh overhead. Existing containers can still send
     // large responses.
     let heeds = |host: &Host| !host.run(&["sh", "-c", "ip -o link | grep 'mtu 1320' || true"]).is_empty();
-    cluster.wait_for("both ends send shorter packets", || [first, second].into_iter().all(heeds));
+    cluster.wait_for("both ends have lowered their MTU", || [first, second].into_iter().all(heeds));
     let (count, longest) = pings.end();
-    assert!(count > 50 && longest == 0, "{count} were answered, and none for {longest} ms");
+    assert!(count > 50 && longest == 0, "{count} pings got a reply, longest gap {longest} ms");
     assert_eq!(within(first, &asker, &format!("{} | md5sum", ask(&there, "/big"))), sum);
     mends(&cluster, first, &asker, second, &there);
     // Every metric that a worker serves is documented, and it serves all metrics documented under "Other nodes".
@@ -475,7 +476,7 @@ fn services_reach_each_other_across_nodes() {
     assert!(text.contains("orca_mesh_peers 2\n") && !text.contains("orca_raft_"), "{text}");
     // `network doctor` finds all paths working, and then names the one that is blocked.
     let manager = cluster.host(1);
-    cluster.wait_for("all is well", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
+    cluster.wait_for("the doctor finds no problem", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
     // Given a node, the doctor checks only that node.
     let found = manager.ok(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
     assert!(found.lines().all(|line| line.starts_with("ok host2 ")), "{found}");
@@ -484,8 +485,8 @@ fn services_reach_each_other_across_nodes() {
     cluster.host(to).run(&["nft", cut]);
     let found = manager.orca(&["net", "doctor", "--quiet", "shop_web"]);
     let said = String::from_utf8_lossy(&found.stdout).into_owned();
-    let silent = format!("it does not answer at {}", cluster.host(to).address());
-    assert!(found.status.code() == Some(1) && said.contains(&silent) && said.contains("let UDP port 2378"), "{said}");
+    let silent = format!("peer does not respond at {}", cluster.host(to).address());
+    assert!(found.status.code() == Some(1) && said.contains(&silent) && said.contains("allow UDP port 2378"), "{said}");
     // A worker that advertises another node's address is rejected. A manager is trusted, and the conflict is reported
     // with both nodes.
     let taken = cluster.host(3).address();
@@ -495,13 +496,15 @@ fn services_reach_each_other_across_nodes() {
         cluster.start_daemon(number);
     }
     let refusal = format!("address {taken}:2378 is in use by node");
-    cluster.wait_for("the worker is refused", || cluster.host(2).ok(&["info"]).contains(&refusal));
-    cluster.wait_for("the managers name them", || {
+    cluster.wait_for("the worker is rejected", || cluster.host(2).ok(&["info"]).contains(&refusal));
+    cluster.wait_for("node ls reports the address conflict", || {
         let said = cluster.host(1).orca(&["node", "ls"]).stderr;
-        String::from_utf8_lossy(&said).contains(&format!("both say that they are at {taken}:2378"))
+        String::from_utf8_lossy(&said).contains(&format!("both advertise the address {taken}:2378"))
     });
     let conflicts = ["events", "--since", "1", "--until", "0s", "--filter", "event=conflict"];
-    cluster.wait_for("so does its own daemon", || cluster.host(1).ok(&conflicts).contains("as this one does"));
+    cluster.wait_for("the manager's daemon emits a conflict event", || {
+        cluster.host(1).ok(&conflicts).contains("advertises the same address as this node")
+    });
 }
 
 #[test]
@@ -523,14 +526,18 @@ fn a_service_is_asked_on_the_same_node_first_or_by_the_addresses_of_its_tasks() 
         let asker = of(host, "round");
         let found =
             |name: &str| within(host, &asker, &format!("nslookup -type=a {name} | sed -n 's/^Address: //p' | sort"));
-        cluster.wait_for("all tasks are known", || {
+        cluster.wait_for("DNS returns all tasks", || {
             found("round") == tasks.join("\n") && found("tasks.near").lines().count() == 2
         });
         for task in &tasks {
-            cluster.wait_for("each answers", || answers(host, &asker, task, 1).iter().any(|(who, _)| !who.is_empty()));
+            cluster.wait_for("each task responds", || {
+                answers(host, &asker, task, 1).iter().any(|(who, _)| !who.is_empty())
+            });
         }
         let own = within(host, &of(host, "near"), "hostname");
-        cluster.wait_for("its own answers", || answers(host, &asker, "near", 1).iter().any(|(who, _)| *who == own));
+        cluster.wait_for("the local task responds", || {
+            answers(host, &asker, "near", 1).iter().any(|(who, _)| *who == own)
+        });
         let heard = answers(host, &asker, "near", 20);
         assert!(heard.len() == 20 && heard.iter().all(|(who, _)| *who == own), "{heard:?} instead of {own}");
     }

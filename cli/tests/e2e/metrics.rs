@@ -30,7 +30,9 @@ fn everything_that_is_counted_is_listed_and_what_is_listed_is_counted() {
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
 
     let of = format!("{{container=\"counted\",id=\"{id}\"}}");
-    node.wait_for("the check has passed", || number(&scrape(&node), &format!("orca_container_healthy{of}")) == 1.0);
+    node.wait_for("the health check has passed", || {
+        number(&scrape(&node), &format!("orca_container_healthy{of}")) == 1.0
+    });
     node.wait_for("CPU time is counted", || {
         number(&scrape(&node), &format!("orca_container_cpu_seconds_total{of}")) > 0.01
     });
@@ -52,7 +54,7 @@ fn everything_that_is_counted_is_listed_and_what_is_listed_is_counted() {
     assert!(number(&text, "process_resident_memory_bytes") > 1e6);
 
     let [listed, _] = listed();
-    assert_eq!(counted(&text), listed, "docs/METRICS.md against /metrics");
+    assert_eq!(counted(&text), listed, "docs/METRICS.md differs from /metrics");
 }
 
 /// Returns the metrics in docs/METRICS.md: those of every manager, and the additional ones of multi-node clusters.

@@ -44,11 +44,11 @@ fn names_isolation_and_ports() {
     for name in ["web", "site", "net-web-1", "db"] {
         assert!(exec("both", &fetch(name)).0, "both reaches {name}");
     }
-    assert!(!exec("web", "nslookup db").0, "web does not know db: no network in common");
+    assert!(!exec("web", "nslookup db").0, "web cannot resolve db without a shared network");
     let (_, address) = exec("db", "ip -4 -o addr show eth0 | awk '{print $4}' | cut -d/ -f1");
-    assert!(!exec("web", &get(address.trim())).0, "nor reaches its address");
+    assert!(!exec("web", &get(address.trim())).0, "web cannot reach db by address either");
     assert_eq!(exec("alone", "ls /sys/class/net").1, "lo\n");
-    assert!(exec("host", "ls /sys/class/net").1.lines().count() > 2, "the host's devices");
+    assert!(exec("host", "ls /sys/class/net").1.lines().count() > 2, "the host's interfaces are visible");
     assert!(exec("web", "cat /etc/resolv.conf").1.contains("nameserver 127.0.0.11"));
 
     assert!(node.get("http://127.0.0.1:8081/passwd").is_some(), "published on every address");
@@ -133,7 +133,7 @@ fn name_servers_and_further_hosts_are_as_given() {
 fn standalone_containers_publish_ports() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "web", "-p", "8083:80", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
-    node.wait_for("it answers", || node.get("http://127.0.0.1:8083/passwd").is_some());
+    node.wait_for("the server responds", || node.get("http://127.0.0.1:8083/passwd").is_some());
     assert!(node.ok(&["ps"]).contains("0.0.0.0:8083->80/tcp"));
     node.ok(&["rm", "-f", "web"]);
     assert!(node.get("http://127.0.0.1:8083/passwd").is_none());
@@ -176,7 +176,7 @@ fn a_port_is_chosen_from_a_range() {
     }
     for (name, port) in [("one", "8100"), ("two", "8101")] {
         assert!(node.ok(&["port", name]).contains(&format!("80/tcp -> 0.0.0.0:{port}")), "{name}");
-        node.wait_for("it answers", || node.get(&format!("http://127.0.0.1:{port}/passwd")).is_some());
+        node.wait_for("the server responds", || node.get(&format!("http://127.0.0.1:{port}/passwd")).is_some());
     }
     let error = node.fails(125, &["run", "-d", "-p", "8100-8101:80", "busybox", "true"]);
     assert!(error.contains("no free port in 8100-8101"), "{error}");
@@ -185,15 +185,15 @@ fn a_port_is_chosen_from_a_range() {
     node.ok(&["restart", "-t", "0", "two"]);
     assert_eq!(published("two"), "0.0.0.0:8101");
     node.ok(&["stop", "-t", "0", "one"]);
-    node.wait_for("it is free", || {
+    node.wait_for("the port is released", || {
         node.orca(&["run", "-d", "--name", "three", "-p", "8100-8101:80", "busybox", "sleep", "600"]).status.success()
     });
     assert_eq!(published("three"), "0.0.0.0:8100");
     assert!(node.fails(1, &["start", "one"]).contains("no free port in 8100-8101"));
     node.ok(&["stop", "-t", "0", "two"]);
-    node.wait_for("it has another", || node.orca(&["start", "one"]).status.success());
+    node.wait_for("the container starts with another port", || node.orca(&["start", "one"]).status.success());
     assert_eq!(published("one"), "0.0.0.0:8101");
-    node.wait_for("it answers there", || node.get("http://127.0.0.1:8101/passwd").is_some());
+    node.wait_for("the server responds on the new port", || node.get("http://127.0.0.1:8101/passwd").is_some());
 
     // Two ranges are mapped port by port.
     let script = "httpd -p 80 -h /etc && exec httpd -f -p 81 -h /var/data";
@@ -217,11 +217,11 @@ fn ports_that_an_image_exposes_are_published_on_free_ones() {
     };
     assert!(of("53/udp") >= 32_768);
     let url = format!("http://127.0.0.1:{}/passwd", of("80/tcp"));
-    node.wait_for("it answers", || node.get(&url).is_some());
+    node.wait_for("the server responds", || node.get(&url).is_some());
     // A host process takes the port while the container is stopped.
     node.ok(&["stop", "-t", "0", "web"]);
     let mut holder = None;
-    node.wait_for("it is free", || {
+    node.wait_for("the port is released", || {
         holder = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind(("0.0.0.0", of("80/tcp"))).ok()))
             .unwrap();
         holder.is_some()

@@ -56,16 +56,16 @@ fn a_program_provides_a_service() {
         error
     };
     assert!(ok(&["--dry-run", "up", "-d"]).contains("DRY-RUN MODE -  Service db  Provided"));
-    assert_eq!(calls(), "", "a dry run runs no program");
+    assert_eq!(calls(), "", "a dry run does not invoke the provider");
     assert!(ok(&["up", "-d"]).contains(" db  makes it"));
     assert_eq!(calls(), "compose --project-name=cloudy up --size=small db REGION=north\n");
     assert!(std::fs::read_to_string(node.files().join("bin/config")).unwrap().contains("testcloud"));
     let env = |service: &str| node.ok(&["exec", &format!("cloudy-{service}-1"), "env"]);
     assert!(env("web").contains("DB_URL=cloud://db?a=b\n") && env("web").contains("PLAIN=1\n"));
-    assert!(!env("other").contains("PLAIN"), "only dependents get them");
+    assert!(!env("other").contains("PLAIN"), "only dependents get the provider's variables");
     let ids = node.ok(&["ps", "-q"]);
     ok(&["up", "-d"]);
-    assert_eq!(node.ok(&["ps", "-q"]), ids, "the same variables make nothing anew");
+    assert_eq!(node.ok(&["ps", "-q"]), ids, "unchanged variables do not recreate containers");
     ok(&["stop", "db"]);
     assert!(calls().ends_with("compose --project-name=cloudy stop db REGION=north\n"), "{}", calls());
     node.file("bin/broken", "");
@@ -188,7 +188,7 @@ volumes: {{marks: {{}}}}
     assert!(node.ok(&["exec", "between-web-1", "env"]).contains("MIDDLE_READY=1\n"));
     node.wait_for("web is up", || marks.exists());
     ok(&["stop"]);
-    assert_eq!(seen(), "up: base \nstop: base \n", "web has stopped before, base not");
+    assert_eq!(seen(), "up: base \nstop: base \n", "the provider stops after web and before base");
     ok(&["start"]);
     node.wait_for("web is up again", || marks.exists());
     ok(&["down"]);

@@ -41,7 +41,7 @@ fn a_system_prune_takes_what_nobody_uses() {
         Are you sure you want to continue? [y/N] ";
     assert_eq!(String::from_utf8_lossy(&refused.stdout), question);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("system prune has been cancelled"));
-    assert_eq!(node.ok(&["ps", "-aq"]).lines().count(), 3, "nothing has gone");
+    assert_eq!(node.ok(&["ps", "-aq"]).lines().count(), 3, "nothing was removed");
     node.fails(1, &["system", "prune"]);
     node.fails(1, &["system", "prune", "-f", "--volumes", "--filter", "until=1h"]);
     node.fails(1, &["system", "prune", "-f", "--filter", "color=red"]);
@@ -74,8 +74,8 @@ fn every_filter_of_a_label_counts() {
         node.ok(&["volume", "prune", "-a", "-f"].into_iter().chain(filters).collect::<Vec<_>>());
         node.ok(&["volume", "ls", "-q"])
     };
-    assert_eq!(prune(&["label=keep=1", "label=keep=2"]), "first\nsecond\nthird\n", "none has both");
-    assert_eq!(prune(&["label!=keep=1", "label!=keep=2"]), "first\nsecond\n", "either spares");
+    assert_eq!(prune(&["label=keep=1", "label=keep=2"]), "first\nsecond\nthird\n", "no volume has both labels");
+    assert_eq!(prune(&["label!=keep=1", "label!=keep=2"]), "first\nsecond\n", "either negated label protects a volume");
 }
 
 #[test]
@@ -95,7 +95,7 @@ services:
     };
     up();
     let error = node.fails(1, &["rm", "-f", "shop-web-1"]);
-    assert!(error.contains("the service would make a new one"), "{error}");
+    assert!(error.contains("the service would recreate it"), "{error}");
     assert!(node.fails(1, &["rm", "shop-db-1"]).contains("is running"));
     let all = node.ok(&["ps", "-aq"]);
     let removed = node.ok(&["rm", "-f"].into_iter().chain(all.lines()).collect::<Vec<_>>());

@@ -28,7 +28,11 @@ fn a_real_application_survives_the_daemon_and_down_with_its_data() {
     exec(&node, "cache", &["redis-cli", "set", "k", "v"]);
 
     node.kill_daemon();
-    assert_eq!(node.get("http://127.0.0.1:8088/").unwrap(), "hello from nginx\n", "it serves without a daemon");
+    assert_eq!(
+        node.get("http://127.0.0.1:8088/").unwrap(),
+        "hello from nginx\n",
+        "nginx keeps serving while the daemon is down"
+    );
     node.start_daemon();
     assert_eq!(exec(&node, "cache", &["redis-cli", "get", "k"]), "v\n");
     let env = "PGPASSWORD=$(cat /run/secrets/db_password)";

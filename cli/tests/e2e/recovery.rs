@@ -21,7 +21,10 @@ fn runs(cluster: &Cluster, number: usize, pid: &str) -> bool {
 fn a_backup_is_verified_and_restored_on_another_machine() {
     let mut cluster = start(3);
     with_busybox(&cluster);
-    assert!(cluster.host(1).fails(&["swarm", "backup", "x"]).contains("swarm init"), "a lone node has no cluster");
+    assert!(
+        cluster.host(1).fails(&["swarm", "backup", "x"]).contains("swarm init"),
+        "a standalone node has no cluster to back up"
+    );
     cluster.form(1, 1);
     // Use a heartbeat period that is longer than it takes to replace the manager.
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
@@ -55,14 +58,14 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     std::fs::write(&other, format!("ORCAKEY-1-{}", "1".repeat(50))).unwrap();
     let third = cluster.host(3);
     let fails = |words: &[&str]| third.fails(&[&["swarm"], words].concat());
-    assert!(fails(&["backup", "--verify", "--key-file", &key_file, &cut]).contains("cut short"));
-    assert!(fails(&["restore", "--key-file", &other, &backup]).contains("not the key"));
-    assert!(fails(&["restore", "--key-file", &key_file, &key_file]).contains("no backup"));
+    assert!(fails(&["backup", "--verify", "--key-file", &key_file, &cut]).contains("truncated"));
+    assert!(fails(&["restore", "--key-file", &other, &backup]).contains("wrong backup key"));
+    assert!(fails(&["restore", "--key-file", &key_file, &key_file]).contains("not a cluster backup"));
     // Restoring over a live cluster is rejected.
     let restore = ["swarm", "restore", "--key-file", &key_file, "--advertise-addr", "10.77.0.1", &backup];
     assert!(first.fails(&restore).contains("already part of a cluster"));
     let error = third.fails(&["swarm", "restore", "--key-file", &key_file, &backup, "--advertise-addr", "10.77.0.3"]);
-    assert!(error.contains("are alive (10.77.0.1:2377)"), "{error}");
+    assert!(error.contains("are still running (10.77.0.1:2377)"), "{error}");
     assert!(third.ok(&["info"]).contains(" Swarm: inactive"));
     // The manager is lost, and another machine takes over its address.
     let before = pid_on(&cluster, 2);
@@ -73,8 +76,10 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     cluster.host(2).run(&["ip", "neigh", "flush", "dev", "eth0"]);
     let said = third.ok(&restore);
     assert!(said.contains("only manager"), "{said}");
-    cluster.wait_for("the worker is there", || node_ls(third) == ["host2 Ready Active", "host3 Ready Active Leader"]);
-    cluster.wait_for("the lost node's task is elsewhere", || {
+    cluster.wait_for("the worker has reconnected", || {
+        node_ls(third) == ["host2 Ready Active", "host3 Ready Active Leader"]
+    });
+    cluster.wait_for("the lost node's task is rescheduled", || {
         let places = places(third);
         places.len() == 2 && !places.contains(&"host1".to_owned())
     });
@@ -112,7 +117,7 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     std::fs::rename(data.join("raft"), data.join("raft.next")).unwrap();
     cluster.start_daemon(2);
     let second = cluster.host(2);
-    cluster.wait_for("it leads", || node_ls(second) == ["host2 Ready Active Leader"]);
+    cluster.wait_for("host2 is the leader", || node_ls(second) == ["host2 Ready Active Leader"]);
     // Crash before the restore is committed: the next start discards it.
     second.ok(&["swarm", "leave", "--force"]);
     copy(&data.join("raft"), &data.join("raft.next"));
@@ -156,13 +161,15 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     with_busybox(&cluster);
     cluster.form(3, 1);
     let is_manager = |line: &String| line.ends_with("Reachable") || line.ends_with("Leader");
-    cluster.wait_for("three managers", || node_ls(cluster.host(3)).iter().filter(|line| is_manager(line)).count() == 3);
+    cluster.wait_for("three managers are reachable", || {
+        node_ls(cluster.host(3)).iter().filter(|line| is_manager(line)).count() == 3
+    });
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     deploy(cluster.host(1), 4);
     let third = cluster.host(3);
     let force = ["swarm", "init", "--force-new-cluster"];
-    assert!(third.fails(&force).contains("has a leader"), "a cluster that lives is left alone");
-    assert!(cluster.host(4).fails(&force).contains("no manager of a cluster"));
+    assert!(third.fails(&force).contains("has a leader"), "a cluster with a leader cannot be forced");
+    assert!(cluster.host(4).fails(&force).contains("not a cluster manager"));
     let error = third.fails(&["swarm", "init", "--force-new-cluster", "--cert-expiry", "2h"]);
     assert!(error.contains("cannot be used with"), "{error}");
     // The last acknowledged write must survive.
@@ -171,24 +178,26 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     cluster.cut_power(1);
     // A second manager leaves with `--force`. The command warns immediately that the last manager will have no quorum.
     let silent = "host1 Ready Active Unreachable".to_owned();
-    cluster.wait_for("host1 is missed", || node_ls(cluster.host(2)).contains(&silent));
+    cluster.wait_for("host1 is unreachable", || node_ls(cluster.host(2)).contains(&silent));
     let left = cluster.host(2).orca(&["swarm", "leave", "--force"]);
     let said = String::from_utf8_lossy(&left.stderr);
-    assert!(left.status.success() && said.contains("until these answer: host1 ("), "{left:?}");
+    assert!(left.status.success() && said.contains("until these respond: host1 ("), "{left:?}");
     let third = cluster.host(3);
-    cluster.wait_for("it has no leader", || {
+    cluster.wait_for("force-new-cluster succeeds once there is no leader", || {
         let output = third.orca(&force);
         assert!(!output.status.success() || third.ok(&["node", "ls"]).contains("Leader"));
         output.status.success()
     });
     assert_eq!(third.ok(&["swarm", "join-token", "-q", "worker"]), token);
-    cluster.wait_for("the worker is there", || node_ls(third) == ["host3 Ready Active Leader", "host4 Ready Active"]);
-    cluster.wait_for("tasks are elsewhere", || places(third) == ["host3", "host3", "host4", "host4"]);
+    cluster.wait_for("the worker has reconnected", || {
+        node_ls(third) == ["host3 Ready Active Leader", "host4 Ready Active"]
+    });
+    cluster.wait_for("the tasks are rescheduled", || places(third) == ["host3", "host3", "host4", "host4"]);
     assert!(runs(&cluster, 3, &before.0) && runs(&cluster, 4, &before.1), "nothing was restarted");
     // A lost manager that comes back is locked out, and can rejoin as a new node.
     cluster.boot(1);
     let first = cluster.host(1);
-    cluster.wait_for("it knows", || {
+    cluster.wait_for("host1 reports that it is locked out", || {
         let info = first.ok(&["info"]);
         info.contains("removed from the cluster") || info.contains("  Error: ")
     });
@@ -196,17 +205,18 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     let third = cluster.host(3);
     let manager = third.ok(&["swarm", "join-token", "-q", "manager"]);
     first.ok(&["swarm", "join", "--token", manager.trim(), "10.77.0.3"]);
-    cluster.wait_for("two managers", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 2);
+    cluster
+        .wait_for("two managers are reachable", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 2);
     // Go back to a single manager, and move it to a new address.
     third.ok(&["node", "demote", "host1"]);
-    cluster.wait_for("one manager", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 1);
+    cluster.wait_for("only one manager is left", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 1);
     third.run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     // The command succeeds only once this manager is the sole voter, so no write can be lost.
-    cluster.wait_for("it moves", || {
+    cluster.wait_for("the manager moves to the new address", || {
         third.orca(&["swarm", "init", "--force-new-cluster", "--advertise-addr", "10.77.0.33"]).status.success()
     });
-    cluster.wait_for("workers hear of it", || cluster.host(4).ok(&["info"]).contains("10.77.0.33:2377"));
-    cluster.wait_for("all are there", || {
+    cluster.wait_for("the workers learn the new address", || cluster.host(4).ok(&["info"]).contains("10.77.0.33:2377"));
+    cluster.wait_for("all nodes are ready", || {
         let nodes = node_ls(third);
         nodes.len() == 3 && nodes.iter().all(|line| line.contains(" Ready "))
     });

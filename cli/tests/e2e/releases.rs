@@ -38,12 +38,12 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     let planned = plan(&["-o", "first"]);
     assert_eq!(code(&planned), Some(2), "{}", text(&planned));
     assert!(text(&planned).contains("Create service shop_web: start 1 task on"), "{}", text(&planned));
-    assert_eq!(node.ok(&["service", "ls", "-q"]), "", "nothing is done yet");
+    assert_eq!(node.ok(&["service", "ls", "-q"]), "", "planning changes nothing");
     let saved = std::fs::read_to_string(node.files().join("first")).unwrap();
     assert!(!saved.contains("hunter2") && saved.contains("shop_web"), "{saved}");
     let document: Value = serde_json::from_str(&saved).unwrap();
     let sealed = STANDARD.decode(document["sealed"].as_str().unwrap()).unwrap();
-    assert!(!sealed.windows(7).any(|bytes| bytes == b"hunter2"), "it is not merely encoded");
+    assert!(!sealed.windows(7).any(|bytes| bytes == b"hunter2"), "the plan is encrypted, not just encoded");
     let applied = run(&["apply", "--progress", "json", "first"]);
     assert_eq!(code(&applied), Some(0), "{}", text(&applied));
     let last = String::from_utf8_lossy(&applied.stderr).lines().last().unwrap().to_owned();
@@ -57,7 +57,7 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     let late = run(&["apply", "--progress", "json", "first"]);
     let last: Value =
         serde_json::from_slice(late.stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().unwrap()).unwrap();
-    assert!(last["message"].as_str().unwrap().starts_with("nothing was done"), "{last}");
+    assert!(last["message"].as_str().unwrap().starts_with("the plan was not applied"), "{last}");
     assert_eq!((code(&late), last["error"].as_bool(), last["code"].as_i64()), (Some(125), Some(true), Some(125)));
     file(&node, "app:1", 1);
     let planned = plan(&["--format", "json", "-o", "second"]);
@@ -71,7 +71,7 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     assert_eq!(web["tasks"][0]["action"], "replace");
     node.ok(&["service", "update", "-q", "--update-monitor", "200ms", "--env-add", "A=1", "shop_web"]);
     let late = run(&["apply", "second"]);
-    assert!(text(&late).contains("service shop_web is not what it was"), "{}", text(&late));
+    assert!(text(&late).contains("service shop_web was modified at"), "{}", text(&late));
 
     // Deploy two more releases, then roll back.
     for image in ["app:1", "busybox"] {
@@ -114,14 +114,21 @@ fn a_project_is_planned_as_up_makes_it() {
     assert_eq!(code(&node.orca(&["plan", "-o", "plan"])), Some(2));
     node.file("Dockerfile", "FROM busybox\nLABEL newer=yes\n");
     node.ok(&["build", "-q", "-t", "app:1", "."]);
-    assert!(node.fails(125, &["apply", "plan"]).contains("app:1. Plan again"), "the name means another image by now");
+    assert!(
+        node.fails(125, &["apply", "plan"]).contains("app:1. Run `orca plan` again"),
+        "the tag now points to another image"
+    );
     node.file(
         "compose.yml",
         "name: shop\nservices:\n  web:\n    image: busybox\n    command: sleep 700\n    network_mode: none\n    \
          deploy: {update_config: {order: start-first}}\n",
     );
     let up = node.orca(&["up", "-d"]);
-    assert!(text(&up).contains("services.web.deploy.update_config: for stacks and services only"), "{}", text(&up));
+    assert!(
+        text(&up).contains("services.web.deploy.update_config: applies only to stacks and services"),
+        "{}",
+        text(&up)
+    );
     assert!(text(&up).contains(" Service shop-web  (command): replace 1 task on "), "{}", text(&up));
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:9', command: 'true'}}\n");
     let refused = node.orca(&["plan", "-o", "plan"]);

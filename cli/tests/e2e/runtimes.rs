@@ -80,7 +80,7 @@ fn lives_as_with_the_built_in(runtime: &str) {
     assert_eq!(node.ok(&["exec", id, "echo", "still here"]), "still here\n");
     node.ok(&["stop", "-t", "0", id]);
     node.ok(&["start", id]);
-    node.wait_for("it has been run again", || node.ok(&["logs", id]) == "started\nstarted\n");
+    node.wait_for("the container has run again", || node.ok(&["logs", id]) == "started\nstarted\n");
     node.ok(&["rm", "-f", id]);
     assert_eq!(cgroups(id), Vec::<std::path::PathBuf>::new());
 }
@@ -103,7 +103,7 @@ fn runtimes_are_known_by_name_only() {
     let error = node.fails(125, &["run", "--rm", "--runtime", "/usr/bin/crun", "busybox", "true"]);
     assert!(error.contains("crun, orca, runc"), "{error}");
     let output = node.orca(&["daemon", "--add-runtime", "orca=/bin/true"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("built in"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("built-in runtime"));
     let output = node.orca(&["daemon", "--add-runtime", "x=/nonexistent"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("/nonexistent"));
 }

@@ -53,7 +53,7 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     assert!(shown.contains("\"Name\": \"key\"") && !shown.contains(PLANTED) && !shown.contains("Data"), "{shown}");
     assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n"));
     // Errors name the offending object or argument.
-    assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key exists already"));
+    assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key already exists"));
     assert!(host.fails(&["secret", "create", "none", "/dev/null"]).contains("larger than 0 bytes"));
     assert!(host.fails(&["config", "create", "zeros", "/dev/zero"]).contains("at most 1024000 are allowed"));
     assert!(host.fails(&["secret", "create", "x", "/nonexistent"]).contains("/nonexistent"));
@@ -118,7 +118,7 @@ fn a_changed_file_rolls_its_services_to_another_version() {
     });
     host.ok(&["stack", "rm", "shop"]);
     let left = || host.ok(&["secret", "ls", "-q"]) + &host.ok(&["config", "ls", "-q"]);
-    cluster.wait_for("all of it is gone", || left().is_empty());
+    cluster.wait_for("the stack's secrets and configs are removed", || left().is_empty());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_secret_is_on_the_nodes_that_need_it_and_on_no_disk() {
         assert!(!said.iter().any(|line| line.contains(PLANTED)), "host {number}: {said:?}");
     }
     leader.ok(&["service", "rm", "web"]);
-    cluster.wait_for("its task is gone", || worker.ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("the task's container is removed", || worker.ok(&["ps", "-aq"]).is_empty());
     let base = worker.data_dir().parent().unwrap().display().to_string();
     assert_eq!(lines_of(worker.run_command("grep").args(["-rlaF", PLANTED, &base])), Vec::<String>::new());
 }

@@ -51,7 +51,7 @@ fn a_lone_node_has_services_too() {
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), id.trim());
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "mode=global"]), "");
     // Errors for a duplicate name, an unknown service, and a rollback without a previous spec.
-    assert!(host.fails(&["service", "create", "--name", "web", "busybox"]).contains("exists already"));
+    assert!(host.fails(&["service", "create", "--name", "web", "busybox"]).contains("already exists"));
     assert!(host.fails(&["service", "inspect", "nope"]).contains("No such service: nope"));
     assert!(host.fails(&["service", "rollback", "web"]).contains("does not have a previous spec"));
     let inspected = "{{.Spec.Mode.Replicated.Replicas}} {{index .Spec.TaskTemplate.ContainerSpec.Args 0}}";
@@ -74,7 +74,7 @@ fn a_lone_node_has_services_too() {
     // A failed update is reported and leaves the running task alone.
     let (exit, error) = code(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
     assert!(exit == Some(122) && error.contains("update paused due to failure"), "{exit:?} {error}");
-    assert_eq!(running(host, "web").len(), 1, "the old one is there as long as the new one is not");
+    assert_eq!(running(host, "web").len(), 1, "the old task keeps running until the new one starts");
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];
     let (exit, error) = code(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
     assert!(exit == Some(123) && error.contains("rolled back"), "{exit:?} {error}");
@@ -88,7 +88,7 @@ fn a_lone_node_has_services_too() {
         host.orca_command(&["service", "update", "-q", "--update-monitor", "1m", "--env-add", "B=1", "web"]);
     let first = first.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"];
-    cluster.wait_for("the first is under way", || host.ok(&state) == "updating\n");
+    cluster.wait_for("the first update is in progress", || host.ok(&state) == "updating\n");
     host.ok(&[&bad[..], &["-d", "--no-resolve-image", "--image", "nope:3", "web"]].concat());
     let output = first.wait_with_output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -101,12 +101,12 @@ fn a_lone_node_has_services_too() {
     let healthy = || host.ok(&["ps", "-q", "--filter", "health=healthy"]);
     let before = healthy();
     host.ok(&["exec", before.trim(), "touch", "/sick"]);
-    cluster.wait_for("another one is well", || !["", &before].contains(&&*healthy()));
+    cluster.wait_for("a replacement task is healthy", || !["", &before].contains(&&*healthy()));
     let (why, tasks) = (host.ok(&["why", "frail.1"]), host.ok(&["service", "ps", "frail", "--no-trunc"]));
-    assert!(why.contains("1 try before it failed: its health check fails"), "{why}");
+    assert!(why.contains("1 earlier attempt failed: its health check fails"), "{why}");
     assert!(tasks.contains("Failed") && tasks.contains("its health check fails"), "{tasks}");
     host.ok(&["service", "rm", "frail"]);
-    cluster.wait_for("its containers are gone", || host.ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("the service's containers are removed", || host.ok(&["ps", "-aq"]).is_empty());
     assert!(host.fails(&["service", "ps", "web"]).contains("No such service"));
 }
 
@@ -137,7 +137,7 @@ fn services_are_where_they_may_be_and_everywhere() {
     // A node that joins gets a task of the global service immediately.
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
-    cluster.wait_for("host3 has one", || running(first, "agents") == ["host1", "host2", "host3"]);
+    cluster.wait_for("host3 runs a task", || running(first, "agents") == ["host1", "host2", "host3"]);
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host2"]);
     let flags = ["--name", "db", "--constraint", "node.labels.disk==ssd", "--replicas", "2", "-q"];
     create(first, &flags, &["sleep", "600"]);
@@ -152,9 +152,9 @@ fn services_are_where_they_may_be_and_everywhere() {
     // When the label moves to another node, the tasks follow. A drained node loses its tasks.
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host3"]);
     first.ok(&["node", "update", "--label-rm", "disk", "host2"]);
-    cluster.wait_for("the tasks follow", || running(first, "db") == ["host3", "host3"]);
+    cluster.wait_for("the tasks move to host3", || running(first, "db") == ["host3", "host3"]);
     first.ok(&["node", "update", "--availability", "drain", "host2"]);
-    cluster.wait_for("host2 is left", || running(first, "agents") == ["host1", "host3"]);
+    cluster.wait_for("host2 has no tasks", || running(first, "agents") == ["host1", "host3"]);
     // Roll the global service across the nodes, one at a time.
     first.ok(&[
         "service",
@@ -220,7 +220,7 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     let slow = [&CREATE[..], &["--name", "slow", "--timeout", "1s"], &sick, &["busybox", "sleep", "600"]].concat();
     let (exit, error) = code(host, &slow);
     assert!(exit == Some(124) && error.contains("not converged within 1s"), "{exit:?} {error}");
-    assert!(error.contains("`orca service ps slow` shows how far it is"), "{error}");
+    assert!(error.contains("run `orca service ps slow` to check progress"), "{error}");
     assert_eq!(running(host, "slow").len(), 1);
     // A daemon restart does not end the wait, but Ctrl-C does.
     let said = tempfile::NamedTempFile::new().unwrap();
@@ -228,11 +228,11 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     let mut waiting = host.orca_command(&["service", "update", "--force", "slow"]);
     let mut waiting = waiting.stdout(Stdio::null()).stderr(said.reopen().unwrap()).spawn().unwrap();
     let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "slow"];
-    cluster.wait_for("the update is under way", || host.orca(&state).stdout == b"updating\n");
+    cluster.wait_for("the update is in progress", || host.orca(&state).stdout == b"updating\n");
     cluster.kill_daemon(1);
-    cluster.wait_for("it is missed", || text().contains("to the managers  Lost"));
+    cluster.wait_for("the client reports the lost connection", || text().contains("to the managers  Lost"));
     cluster.start_daemon(1);
-    cluster.wait_for("it is found again", || text().contains("to the managers  There again"));
+    cluster.wait_for("the client reports that it has reconnected", || text().contains("to the managers  Restored"));
     let pid = rustix::process::Pid::from_child(&waiting);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     assert_eq!(waiting.wait().unwrap().code(), Some(130), "{}", text());
@@ -245,7 +245,7 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     // The wait ends early if the service cannot recover without intervention.
     for (flags, command, why) in [
         (&["--health-cmd", "false", "--health-interval", "100ms"][..], "sleep 600", "its health check fails"),
-        (&["--restart-max-attempts", "1"][..], "exit 3", "it ended with code 3"),
+        (&["--restart-max-attempts", "1"][..], "exit 3", "exited with code 3"),
     ] {
         let args = [&CREATE[..], &["-q", "--update-monitor", "1s"], flags, &["busybox", "sh", "-c", command]].concat();
         let (exit, error) = code(host, &args);

@@ -156,7 +156,7 @@ impl Node {
             .spawn()
             .unwrap();
         self.daemon = Some(daemon);
-        self.wait_for("the daemon answers", || self.orca(&["ps"]).status.success());
+        self.wait_for("the daemon responds", || self.orca(&["ps"]).status.success());
     }
 
     /// Kills the daemon with SIGKILL to simulate a crash.
@@ -214,7 +214,7 @@ impl Node {
         let output = self.orca(args);
         assert!(
             output.status.success(),
-            "orca {args:?} ended with {}\n{}{}\n--- daemon\n{}",
+            "orca {args:?} failed with {}\n{}{}\n--- daemon\n{}",
             output.status,
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr),
@@ -242,7 +242,11 @@ impl Node {
     pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) {
         let begin = Instant::now();
         while !done() {
-            assert!(begin.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}\n--- daemon\n{}", self.daemon_log());
+            assert!(
+                begin.elapsed() < PATIENCE,
+                "timed out after {PATIENCE:?} waiting until: {what}\n--- daemon\n{}",
+                self.daemon_log()
+            );
             std::thread::sleep(Duration::from_millis(25));
         }
     }

@@ -135,14 +135,14 @@ fn what_cannot_be_reached_is_said_before_the_container_starts() {
     let node = Node::start().with_busybox();
     for (options, words) in [
         (&["syslog-address=tcp+tls://localhost", "syslog-tls-ca-cert=/none/ca.pem"][..], "/none/ca.pem"),
-        (&["syslog-address=tcp+tls://localhost", "syslog-tls-cert=/none/x.pem"], "it needs syslog-tls-key"),
+        (&["syslog-address=tcp+tls://localhost", "syslog-tls-cert=/none/x.pem"], "requires syslog-tls-key"),
         (&["syslog-address=tcp://localhost", "syslog-tls-ca-cert=/none/ca.pem"], "tcp+tls://"),
-        (&["syslog-address=udp://no-such-host.invalid:514"], "cannot be resolved"),
+        (&["syslog-address=udp://no-such-host.invalid:514"], "cannot resolve the host name"),
     ] {
         let options: Vec<String> = options.iter().flat_map(|option| ["--log-opt".into(), (*option).into()]).collect();
         let output = run(&node, &options, "true");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success() && error.contains(words), "{error}");
     }
-    assert_eq!(node.ok(&["ps", "-aq"]), "", "nothing is left");
+    assert_eq!(node.ok(&["ps", "-aq"]), "", "no container is left behind");
 }

@@ -120,7 +120,7 @@ fn certificates_of_both_sides_are_demanded() {
     assert_eq!(ok(&["--context", "again", "run", "--rm", "-i", "busybox", "echo", "by-context"]), "by-context\n");
     for path in [&file, &node.files().join("config/contexts/again.json")] {
         let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(path).unwrap().permissions());
-        assert_eq!(mode & 0o077, 0, "{path:?} has a key");
+        assert_eq!(mode & 0o077, 0, "{path:?} contains a key, so it must be private");
     }
 
     // Each kind of failure has its own error message.
@@ -129,15 +129,15 @@ fn certificates_of_both_sides_are_demanded() {
         assert!(code == Some(1) && text.contains(words) && text.contains("127.0.0"), "{words}: {code:?} {text}");
     };
     let address = "tcp://127.0.0.1:2376";
-    refused(&own.issue(&dir("distrusting"), &other, FINE), address, "is not by the CA that is trusted here");
+    refused(&own.issue(&dir("distrusting"), &other, FINE), address, "was not issued by the trusted CA");
     refused(&other.issue(&dir("stranger"), &own, FINE), address, "does not trust this client's certificate");
     let late = Wanted { expired: true, ..FINE };
     refused(&own.issue(&dir("late"), &own, late), address, "this client's certificate has expired");
     refused(&client, "tcp://127.0.0.2:2376", "onnection refused");
     let (code, text) = orca(&node, &[("ORCA_HOST", address)], &["ps"]);
-    assert!(code == Some(1) && text.contains("without certificates"), "{text}");
+    assert!(code == Some(1) && text.contains("TLS certificates are required"), "{text}");
     let (_, text) = orca(&node, &[], &["context", "create", "bare", "--docker", "host=tcp://127.0.0.1:2376"]);
-    assert!(text.contains("needs ca=FILE"), "{text}");
+    assert!(text.contains("specify ca=FILE"), "{text}");
 
     // A client without TLS gets no response and does not affect other clients.
     let plain = node.host_command("curl").args(["-s", "--max-time", "5", "http://127.0.0.1:2376/"]).output().unwrap();
@@ -172,7 +172,7 @@ fn a_daemons_own_certificate_must_be_right_too() {
     }
     // The daemon does not listen on TCP without certificates.
     for (args, words) in [
-        (&["-H", "tcp://127.0.0.1:2376"][..], "whoever reaches the port would be root"),
+        (&["-H", "tcp://127.0.0.1:2376"][..], "anyone who can reach the port would have root access"),
         (&["-H", "unix:///x.sock"], "orca.sock in --run-dir"),
         (&["-H", "tcp://127.0.0.1:2376", "--tlsverify", "--tlscacert", "/nonexistent.pem"], "/nonexistent.pem"),
     ] {

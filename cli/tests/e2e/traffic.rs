@@ -213,31 +213,31 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     let (code, told) = deploy(first, &stack("two", 3));
     assert_eq!(code, Some(3), "{told}");
     assert_eq!(releases(&cluster), ["one"; 4]);
-    did("the release has failed");
+    did("the release failed");
     let (code, told) = deploy(first, &stack("two", 0));
     assert_eq!(code, Some(0), "{told}");
-    cluster.wait_for("the old ones end", || releases(&cluster) == ["two"; 4]);
-    did("the release is out");
+    cluster.wait_for("the old tasks have stopped", || releases(&cluster) == ["two"; 4]);
+    did("the release was rolled out");
     first.ok(&["service", "rollback", "-q", "shop_web"]);
-    cluster.wait_for("the newer ones end", || releases(&cluster) == ["one"; 4]);
-    did("it is taken back");
+    cluster.wait_for("the newer tasks have stopped", || releases(&cluster) == ["one"; 4]);
+    did("the release was rolled back");
     // The managers roll back an update that fails halfway, while tasks of both releases are running.
     let bad = ["--update-failure-action", "rollback", "--env-add", "RELEASE=bad-{{.Task.Slot}}", "shop_web"];
     let output = first.orca(&[&["service", "update", "-q"], &bad[..]].concat());
     assert_eq!(output.status.code(), Some(123), "{}", String::from_utf8_lossy(&output.stderr));
-    cluster.wait_for("the bad ones end", || releases(&cluster) == ["one"; 4]);
-    did("a bad one was taken back");
+    cluster.wait_for("the bad release's tasks have stopped", || releases(&cluster) == ["one"; 4]);
+    did("a bad release was rolled back");
     first.ok(&["service", "update", "-q", "--update-order", "stop-first", "--env-add", "RELEASE=three", "shop_web"]);
-    did("another one is out, old tasks first");
+    did("a stop-first release was rolled out");
     first.ok(&["service", "scale", "shop_web=6"]);
     first.ok(&["service", "scale", "shop_web=3"]);
-    did("there were more, and fewer");
+    did("the service was scaled up and down");
     first.ok(&["node", "update", "--availability", "drain", "host3"]);
-    cluster.wait_for("host3 has none", || !places(first).contains(&"host3".to_owned()));
+    cluster.wait_for("host3 has no tasks", || !places(first).contains(&"host3".to_owned()));
     first.ok(&["node", "update", "--availability", "active", "host3"]);
     did("a node was drained");
     what_is_long_is_heard_out(&cluster);
-    did("what is long was heard out");
+    did("long connections were drained");
     let tally = clients.end();
     assert!(tally.lost.is_empty(), "{:?}", tally.lost);
 
@@ -251,13 +251,23 @@ fn no_request_is_lost_while_tasks_come_and_go() {
     cluster.cut_power(3);
     let cut = Instant::now();
     let first = cluster.host(1);
-    cluster.wait_for("others take over", || !places(first).contains(&"host3".to_owned()) && places(first).len() == 3);
+    cluster.wait_for("host3's tasks are rescheduled", || {
+        !places(first).contains(&"host3".to_owned()) && places(first).len() == 3
+    });
     let known = cut.elapsed();
     let tally = clients.end();
     let new: Vec<_> = tally.lost.iter().filter(|lost| lost.connected.is_none_or(|at| at > cut)).collect();
     assert!(new.is_empty(), "{new:?}");
     // Clients do not keep waiting for the lost node. Connections to it are reset as soon as its tasks are rescheduled.
-    assert!(tally.silence < known + Duration::from_secs(5), "{:?}, known after {known:?}", tally.silence);
+    assert!(
+        tally.silence < known + Duration::from_secs(5),
+        "waited {:?}, but the failover took only {known:?}",
+        tally.silence
+    );
     let end = waits.wait_with_output().unwrap().stdout;
-    assert_eq!(String::from_utf8_lossy(&end), "ConnectionResetError\n", "at a task's own address, too");
+    assert_eq!(
+        String::from_utf8_lossy(&end),
+        "ConnectionResetError\n",
+        "a connection to a task's own address is reset too"
+    );
 }

@@ -57,7 +57,7 @@ fn containers_on_cgroup_v2() {
     assert_eq!(lines("removed"), ["nothing-more"], "{whole}");
     holds("out-of-memory", "code 137");
     assert!(section("pids").trim().parse::<u32>().unwrap() > 0, "{whole}");
-    for reason in ["limit cannot be \"cpuset\"", "oom_kill_disable", "memory_swappiness", "cpu_rt", "blkio weight"] {
+    for reason in ["invalid limit \"cpuset\"", "oom_kill_disable", "memory_swappiness", "cpu_rt", "blkio weight"] {
         holds("refused", reason);
     }
     assert_eq!(section("refused").matches("code 125").count(), 5, "{whole}");
@@ -95,7 +95,7 @@ fn a_clock_was_set(seen: &kernel::Seen) {
     let apart = seen.lines("clock-apart").join(", ");
     let (apart, renewals) = apart.rsplit_once(", ").unwrap();
     assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{seen}");
-    assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed all the time: {seen}");
+    assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed too often: {seen}");
     // The writes accepted by both leaders are present, and each node still runs its original task.
     let labels = r#"{"before":"yes","follows":"yes","leads":"yes"}"#;
     all("clock-kept", &[labels, "Running", "Running", "same-process"]);

@@ -41,7 +41,10 @@ fn a_containers_root_is_nobody_on_the_host() {
     let mut node = remapped("default", &["--add-runtime", "runc=/usr/sbin/runc"]);
     let reserved = std::fs::read_to_string(node.files().join("etc/subuid")).unwrap();
     let first = FIRST + 65_536;
-    assert!(reserved.ends_with(&format!("\ndockremap:{first}:65536\n")), "beyond those of others: {reserved}");
+    assert!(
+        reserved.ends_with(&format!("\ndockremap:{first}:65536\n")),
+        "the new range follows the existing ones: {reserved}"
+    );
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
 
     // Check the container's identity from inside and from the host.
@@ -51,7 +54,11 @@ fn a_containers_root_is_nobody_on_the_host() {
     assert_eq!(fields, [range.clone(), range].concat());
     node.ok(&["run", "-d", "--name", "web", "-v", "data:/var/data", "-v", "fresh:/fresh", "busybox", "sleep", "1000"]);
     let pid = node.ok(&["inspect", "-f", "{{.State.Pid}}", "web"]);
-    assert_eq!(owner(Path::new(&format!("/proc/{}", pid.trim()))), (first, first), "the process on the host");
+    assert_eq!(
+        owner(Path::new(&format!("/proc/{}", pid.trim()))),
+        (first, first),
+        "the process has remapped IDs on the host"
+    );
 
     // Layers, volumes and Orca's generated files belong to the container's users. On disk they all have the container's
     // IDs.
@@ -59,7 +66,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     for path in ["/", "/bin/busybox", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/fresh", "/dev", "/dev/pts"] {
         assert_eq!(inside(path), "0:0\n", "{path}");
     }
-    assert_eq!(inside("/var/data"), "1000:1000\n", "filled from the image with its owners");
+    assert_eq!(inside("/var/data"), "1000:1000\n", "the volume is populated with the image's owners");
     node.ok(&[
         "exec",
         "web",
@@ -76,7 +83,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     assert_eq!(
         run(&["--userns=host", "-v", "data:/d", "busybox", "stat", "-c", "%u", "/d/own"]),
         "1000\n",
-        "any container sees them so"
+        "a container without remapping sees the same owners"
     );
 
     // Volume subpaths are mapped too. A volume that is a bind of a host path keeps the host's owners.
@@ -97,7 +104,7 @@ fn a_containers_root_is_nobody_on_the_host() {
     node.ok(&["cp", file.to_str().unwrap(), "web:/copied"]);
     assert_eq!(node.ok(&["exec", "web", "sh", "-c", "cat /copied; stat -c %u:%g /copied"]), "copied0:0\n");
     node.ok(&["cp", "-a", "web:/made", node.files().join("out").to_str().unwrap()]);
-    assert_eq!(owner(&node.files().join("out")), (1000, 2000), "as the container numbers them");
+    assert_eq!(owner(&node.files().join("out")), (1000, 2000), "cp -a uses the container's IDs");
     node.ok(&["commit", "web", "committed"]);
     assert_eq!(run(&["--userns=host", "committed", "stat", "-c", "%u:%g", "/made", "/copied"]), "1000:2000\n0:0\n");
 
@@ -163,7 +170,11 @@ fn a_containers_root_is_nobody_on_the_host() {
         assert_eq!(std::fs::read_dir(node.run_dir().join(dir)).unwrap().count(), 0, "{dir}");
     }
     let stage = PathBuf::from(format!("/run/orca-{}", node.key()));
-    assert_eq!(std::fs::read_dir(&stage).unwrap().count(), 0, "mounted in shims only");
+    assert_eq!(
+        std::fs::read_dir(&stage).unwrap().count(),
+        0,
+        "the staging mounts exist only in the shims' mount namespaces"
+    );
     node.reset();
     assert!(!stage.exists());
 }
@@ -181,10 +192,10 @@ fn what_other_users_rule_out_is_refused_and_the_hosts_are_there_on_demand() {
         (&["--privileged"][..], "privileged mode is incompatible with user namespaces"),
         (&["--net=host"], "cannot share the host's network namespace"),
         (&["--pid=host"], "cannot share the host PID namespace"),
-        (&["--ipc=host"], "no rights in the host's IPC namespace"),
-        (&["-v", &bind], "never shows on the host"),
-        (&["-u", "65536"], "no such id"),
-        (&["--group-add", "70000"], "no such id"),
+        (&["--ipc=host"], "cannot share the host's IPC namespace"),
+        (&["-v", &bind], "mounts cannot propagate"),
+        (&["-u", "65536"], "is not mapped"),
+        (&["--group-add", "70000"], "is not mapped"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
         assert!(error.contains(why) && error.contains("--userns host"), "{flags:?}: {error}");
@@ -220,7 +231,7 @@ fn what_other_users_rule_out_is_refused_and_the_hosts_are_there_on_demand() {
     assert_eq!(exec("b", &["readlink", "/proc/self/ns/user"]), own);
     node.ok(&["run", "-d", "--name", "hosts", "--userns=host", "busybox", "sleep", "1000"]);
     let error = node.fails(125, &["run", "--rm", "--net=container:hosts", "busybox", "true"]);
-    assert!(error.contains("has the host's users"), "{error}");
+    assert!(error.contains("uses the host's user namespace"), "{error}");
     node.ok(&["compose", "-f", file.to_str().unwrap(), "down"]);
 }
 
@@ -241,5 +252,5 @@ fn a_daemon_without_ids_to_give_says_what_is_missing() {
     // A file system that does not support idmapped mounts.
     node.mount_disk_of("ramfs", "mode=755");
     let error = daemon(&node, "alice");
-    assert!(error.contains("cannot be shown to other users"), "{error}");
+    assert!(error.contains("cannot create an idmapped mount"), "{error}");
 }

@@ -29,17 +29,17 @@ fn paused_containers_stay_so_until_somebody_wants_otherwise() {
     }
     node.kill_daemon();
     node.start_daemon();
-    assert_eq!(state(&node, "one"), "paused", "the daemon's end does not thaw it");
+    assert_eq!(state(&node, "one"), "paused", "a daemon restart does not unpause the container");
 
     node.ok(&["unpause", "one"]);
     assert_eq!(state(&node, "one"), "running");
     let beat = node.ok(&["exec", "one", "cat", "/tmp/beat"]);
-    node.wait_for("it goes on", || node.ok(&["exec", "one", "cat", "/tmp/beat"]) != beat);
+    node.wait_for("the container is running again", || node.ok(&["exec", "one", "cat", "/tmp/beat"]) != beat);
     let error = node.fails(1, &["unpause", "one"]);
     assert!(error.contains("not paused"), "{error}");
 
     node.ok(&["stop", "two"]);
-    assert_eq!(inspect(&node, "two")["State"]["ExitCode"], 5, "it was thawed and could end by itself");
+    assert_eq!(inspect(&node, "two")["State"]["ExitCode"], 5, "the container was unpaused and exited gracefully");
     node.ok(&["kill", "-s", "15", "three"]);
     assert_eq!(node.ok(&["wait", "three"]), "5\n");
     node.ok(&["pause", "one"]);
@@ -67,7 +67,7 @@ fn a_new_name_is_known_everywhere() {
     let error = node.fails(1, &["rename", "new", "peer"]);
     assert!(error.contains("already in use"), "{error}");
     let error = node.fails(1, &["rename", "new", "new"]);
-    assert!(error.contains("the name that it has"), "{error}");
+    assert!(error.contains("same as its current name"), "{error}");
     node.fails(1, &["rename", "new", "not a name"]);
     node.kill_daemon();
     node.start_daemon();
@@ -80,7 +80,7 @@ fn a_new_name_is_known_everywhere() {
 fn processes_are_listed_without_ps() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "cu", "-u", "1000", "busybox", "sh", "-c", "sleep 987 & sleep 654"]);
-    node.wait_for("both sleep", || node.ok(&["top", "cu"]).matches("sleep").count() >= 2);
+    node.wait_for("both sleep processes are running", || node.ok(&["top", "cu"]).matches("sleep").count() >= 2);
     let table = node.ok(&["top", "cu"]);
     let header: Vec<&str> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(header, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
@@ -106,8 +106,10 @@ fn ends_are_as_asked_for() {
     let run = |name: &str, extra: &[&str]| {
         let args = [&["run", "-d", "--name", name], extra, &["busybox", "sh", "-c", traps]].concat();
         node.ok(&args);
-        node.wait_for("its traps are set", || !node.ok(&["top", name, "-o", "pid,args"]).is_empty());
-        node.wait_for("it sleeps", || node.ok(&["top", name, "-o", "pid,args"]).contains("sleep 0.05"));
+        node.wait_for("the signal traps are set", || !node.ok(&["top", name, "-o", "pid,args"]).is_empty());
+        node.wait_for("the container is in its sleep loop", || {
+            node.ok(&["top", name, "-o", "pid,args"]).contains("sleep 0.05")
+        });
     };
     for (name, signal) in [("an", "SIGUSR1"), ("by", "1"), ("cu", "usr2")] {
         run(name, &[]);
@@ -124,13 +126,13 @@ fn ends_are_as_asked_for() {
     node.ok(&["restart", "-s", "USR1", "-t", "30", "er"]);
     assert_ne!(inspect(&node, "er")["State"]["Pid"], pid);
     let sleeps = || String::from_utf8_lossy(&node.orca(&["top", "er", "-o", "pid,args"]).stdout).contains("sleep 0.05");
-    node.wait_for("its traps are set", sleeps);
+    node.wait_for("the signal traps are set", sleeps);
     node.ok(&["kill", "-s", "sigusr1", "er"]);
-    node.wait_for("it runs again", || inspect(&node, "er")["RestartCount"] == 1 && sleeps());
+    node.wait_for("the container has restarted", || inspect(&node, "er")["RestartCount"] == 1 && sleeps());
     node.ok(&["kill", "-s", "term", "er"]);
-    assert_eq!(node.ok(&["wait", "er"]), "15\n", "what was asked to end is not run again");
+    assert_eq!(node.ok(&["wait", "er"]), "15\n", "a container terminated by the user is not restarted");
     node.ok(&["run", "-d", "--restart", "always", "--name", "fails", "busybox", "false"]);
-    node.wait_for("it waits for its next run", || {
+    node.wait_for("the container is waiting to restart", || {
         let fails = inspect(&node, "fails");
         fails["RestartCount"].as_u64() >= Some(3) && fails["State"]["Status"] == "restarting"
     });
@@ -142,9 +144,13 @@ fn ends_are_as_asked_for() {
                              while :; do sleep 0.05; done"
         );
         node.ok(&["run", "-d", "--name", own, "-v", "met:/met", "busybox", "sh", "-c", &waits]);
-        node.wait_for("its trap is set", || node.orca(&["exec", own, "test", "-e", "/set"]).status.success());
+        node.wait_for("the signal trap is set", || node.orca(&["exec", own, "test", "-e", "/set"]).status.success());
     }
-    assert_eq!(node.ok(&["stop", "-t", "100", "right", "left"]), "right\nleft\n", "each waits for the other");
+    assert_eq!(
+        node.ok(&["stop", "-t", "100", "right", "left"]),
+        "right\nleft\n",
+        "containers stop concurrently, because each waits for the other"
+    );
     assert_eq!(node.ok(&["wait", "left", "right"]), "0\n0\n");
     let error = node.fails(1, &["kill", "-s", "NOSUCH", "er"]);
     assert!(error.contains("not running") || error.contains("NOSUCH"), "{error}");
@@ -181,7 +187,7 @@ fn further_processes_are_confined_as_the_first_is() {
         let command = format!("({shows}) > /tmp/part; mv /tmp/part /tmp/first; sleep 1000");
         let args = [&["run", "-d", "--name", &name], *extra, &["busybox", "sh", "-c", &command]].concat();
         node.ok(&args);
-        node.wait_for("the first process has told", || {
+        node.wait_for("the init process has written its status", || {
             !node.orca(&["exec", &name, "cat", "/tmp/first"]).stdout.is_empty()
         });
         let first = node.ok(&["exec", &name, "cat", "/tmp/first"]);

@@ -21,7 +21,7 @@ fn a_node_with_apparmor_and_every_kind_of_device() {
     all("unconfined", &["unconfined", "mounted", "unconfined"]);
     seen.holds(
         "named",
-        &["orca-test (enforce)", "can't open '/etc/passwd'", "profile cannot be \"absent\"", "code 125"],
+        &["orca-test (enforce)", "can't open '/etc/passwd'", "invalid apparmor profile \"absent\"", "code 125"],
     );
     all("cpuset", &["1"]);
 
@@ -79,7 +79,7 @@ fn two_nodes_of_which_one_has_the_kernels_wireguard() {
     assert_eq!(seen.lines("containers"), [passwd; 2], "{seen}");
     let mended = ["back", "back", "was removed from the node", "was changed in the node", passwd, passwd];
     assert_eq!(seen.lines("mended"), mended, "{seen}");
-    assert_eq!(seen.lines("published"), [passwd; 32], "whichever task it leads to: {seen}");
+    assert_eq!(seen.lines("published"), [passwd; 32], "the port works whichever task it is routed to: {seen}");
     assert_eq!(seen.lines("sctp"), ["heard"; 3], "{seen}");
     assert_eq!(seen.lines("full"), ["True"; 4], "{seen}");
 }

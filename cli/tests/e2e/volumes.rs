@@ -17,7 +17,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     let mut node = Node::start().with_busybox();
     node.ok(&["volume", "create", "-o", "type=tmpfs", "-o", "o=size=1m,uid=1000", "-o", "device=tmpfs", "fast"]);
     let mounted = |node: &Node| is_mounted(node, "volumes/fast/_data");
-    assert!(!mounted(&node), "before its first use");
+    assert!(!mounted(&node), "the volume is not mounted before its first use");
     let sleep = ["busybox", "sleep", "1000"];
     node.ok(&[&["run", "-d", "--name", "one", "-v", "fast:/f"][..], &sleep].concat());
     node.ok(&[&["run", "-d", "--name", "two", "-v", "fast:/f"][..], &sleep].concat());
@@ -25,7 +25,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     node.ok(&["exec", "one", "sh", "-c", "echo here > /f/x; stat -c %u /f | grep -x 1000"]);
     assert_eq!(node.ok(&["exec", "two", "cat", "/f/x"]), "here\n");
     node.ok(&["rm", "-f", "one"]);
-    assert!(mounted(&node), "while another uses it");
+    assert!(mounted(&node), "the volume stays mounted while another container uses it");
     // The volume is unmounted when its last container exits, even across daemon crashes.
     node.kill_daemon();
     node.start_daemon();
@@ -41,7 +41,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     });
     std::process::Command::new("kill").arg("-9").arg(pid.unwrap()).status().unwrap();
     node.start_daemon();
-    node.wait_for("it is unmounted", || !mounted(&node));
+    node.wait_for("the volume is unmounted", || !mounted(&node));
     node.ok(&["rm", "-f", "two"]);
     node.ok(&["volume", "rm", "fast"]);
 
@@ -51,7 +51,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     assert_eq!(node.ok(&["run", "--rm", "-v", "bound:/b", "busybox", "cat", "/b/file"]), "shared\n");
     node.fails(1, &["run", "--rm", "-v", "bound:/b", "busybox", "sh", "-c", "echo x > /b/file || exit 1"]);
     node.ok(&["volume", "rm", "bound"]);
-    assert_eq!(fs::read_to_string(&source).unwrap(), "shared\n", "what is bound is not the volume's to remove");
+    assert_eq!(fs::read_to_string(&source).unwrap(), "shared\n", "removing a bind volume keeps the source files");
     let error = node.fails(1, &["volume", "create", "-o", "type=nfs", "-o", "o=rw", "-o", "device=:/x", "remote"]);
     assert!(error.contains("addr="), "{error}");
     node.fails(1, &["volume", "create", "-d", "rexray", "plug"]);
@@ -142,7 +142,7 @@ fn mounts_of_other_containers() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), "more\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("Read-only"));
     node.ok(&["rm", "-v", "heir"]);
-    assert_eq!(node.ok(&["volume", "ls", "-q"]), "data\n", "the last one takes it along");
+    assert_eq!(node.ok(&["volume", "ls", "-q"]), "data\n", "the anonymous volume is removed with its last container");
     node.fails(125, &["run", "--rm", "--volumes-from", "nobody", "busybox", "true"]);
     // A volume is populated from the image even if its container never runs.
     node.ok(&["create", "--name", "assets", "-v", "assets:/var/data/", "busybox"]);
@@ -233,7 +233,7 @@ fn volumes_are_listed_filtered_and_pruned() {
     assert_eq!(node.ok(&["volume", "prune", "-f", "-a"]), "Total reclaimed space: 0B\n");
     node.ok(&["rm", "user"]);
     assert!(node.ok(&["volume", "prune", "-f", "-a"]).contains("named"));
-    assert_eq!(node.ok(&["volume", "ls", "-q"]), "mounted\n", "one with options of its own stays");
+    assert_eq!(node.ok(&["volume", "ls", "-q"]), "mounted\n", "prune keeps a volume that has driver options");
     let told = |action: &str| {
         let events = node.ok(&["events", "--since", "1", "--until", "0s", "-f", "type=volume", "-f", action]);
         events.lines().count()
@@ -289,7 +289,7 @@ volumes:
     let up = node.orca(&["up", "-d"]);
     assert!(up.status.success(), "{} {}", String::from_utf8_lossy(&up.stderr), node.ok(&["inspect", "app-first-1"]));
     let expected = ["deep", "bound", "from-the-image", "refused"];
-    node.wait_for("the second has read it all", || {
+    node.wait_for("the second service has read all mounts", || {
         let logs = node.ok(&["logs", "app-second-1"]);
         expected.iter().all(|line| logs.contains(line))
     });

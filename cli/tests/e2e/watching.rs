@@ -108,14 +108,16 @@ fn terminals_and_images_are_told_of() {
         assert_eq!(session.code(), Some(0));
     }
     let let_go = || actions(&node, &["event=detach", "event=exec_detach"]);
-    node.wait_for("both are told", || let_go() == ["detach", "exec_detach"]);
+    node.wait_for("both detach events are emitted", || let_go() == ["detach", "exec_detach"]);
     // `exec_die` is emitted even if the client has disconnected.
     let mut gone =
         node.orca_command(&["exec", "-i", "term", "sh", "-c", "cat; exit 4"]).stdin(Stdio::piped()).spawn().unwrap();
-    node.wait_for("it has begun", || !actions(&node, &["event=exec_start: sh -c cat; exit 4"]).is_empty());
+    node.wait_for("the exec process has started", || {
+        !actions(&node, &["event=exec_start: sh -c cat; exit 4"]).is_empty()
+    });
     gone.kill().unwrap();
     gone.wait().unwrap();
-    node.wait_for("its end is told", || {
+    node.wait_for("exec_die is emitted", || {
         events(&node, &["event=exec_die"]).iter().any(|event| event["Actor"]["Attributes"]["exitCode"] == "4")
     });
     let size = &events(&node, &["event=resize"])[0]["Actor"]["Attributes"];
@@ -148,7 +150,7 @@ fn events_come_as_they_happen() {
         .spawn()
         .unwrap();
     // Keep starting containers, because events are received only once the listener has subscribed.
-    node.wait_for("the verdict is told", || {
+    node.wait_for("a health_status event arrives", || {
         node.ok(&[
             "run",
             "-d",
@@ -164,7 +166,7 @@ fn events_come_as_they_happen() {
         std::fs::read_to_string(&output).unwrap().contains("health_status: healthy")
     });
     node.fails(137, &["run", "--rm", "-m", "32m", "busybox", "sh", "-c", "x=$(yes | head -c 100000000); echo"]);
-    node.wait_for("the kernel's kill is told", || std::fs::read_to_string(&output).unwrap().contains("\"oom\""));
+    node.wait_for("an oom event arrives", || std::fs::read_to_string(&output).unwrap().contains("\"oom\""));
     listener.kill().unwrap();
     listener.wait().unwrap();
 }

@@ -45,7 +45,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
         host => Some(range(host).ok_or_else(|| format!("invalid hostPort: {host}"))?),
     };
     if first == 0 {
-        return Err(format!("port 0 of the container in {spec:?} is none"));
+        return Err(format!("invalid container port 0 in {spec:?}"));
     }
     let count = usize::from(last - first) + 1;
     if let Some((low, high)) = published

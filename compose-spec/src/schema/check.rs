@@ -113,7 +113,7 @@ fn scalar(node: &Node, wanted: &Check, path: &Path, errors: &mut Vec<Error>) {
         }
         (Check::PullPolicy, Value::String(text)) if !pull_policy(text) => {
             format!(
-                "{text:?} is none of always, never, build, if_not_present, missing, daily, weekly, every_<duration>"
+                "{text:?} must be one of always, never, build, if_not_present, missing, daily, weekly, every_<duration>"
             )
         }
         _ => return,
@@ -164,7 +164,7 @@ fn free_keys(map: &Map, values: &'static Rule, names: Names, path: &Path, errors
         if !allowed {
             let hint = match names {
                 Names::Any => String::new(),
-                _ => ": a name has letters, digits, '.', '_' and '-'".into(),
+                _ => ": names may contain only letters, digits, '.', '_' and '-'".into(),
             };
             unknown(key, child, hint, path, errors);
         } else if checked {
@@ -181,7 +181,7 @@ fn fixed_keys(node: &Node, map: &Map, object: &'static Object, path: &Path, erro
             None => {
                 let names = object.fields.iter().map(|(name, _)| *name);
                 let hint = match misplaced_service(child, path) {
-                    true => ": services belong below \"services:\"".into(),
+                    true => ": services must be defined under \"services:\"".into(),
                     false => suggest::did_you_mean(suggest::closest(key, names)),
                 };
                 unknown(key, child, hint, path, errors);

@@ -28,7 +28,7 @@ fn words_ranges_and_patterns() {
         ("depends_on: {a: {}}", "missing property 'condition'"),
         ("oom_score_adj: 2000", "from -1000 to 1000"),
         ("container_name: x", "does not match pattern"),
-        ("pull_policy: sometimes", "is none of"),
+        ("pull_policy: sometimes", "must be one of always"),
         ("cap_add: [A, A]", "must be unique"),
         ("volumes: [{target: /x}]", "missing property 'type'"),
         ("environment: {A: [1]}", "services.web.environment.A must be"),

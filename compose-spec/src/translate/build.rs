@@ -90,7 +90,7 @@ pub(super) fn spec(
     refuse(&fields, errors);
     let entitlements = fields.texts("entitlements");
     if entitlements.iter().any(|own| !["device", "network.host", "security.insecure"].contains(&own.as_str())) {
-        fields.refuse("entitlements", Some("device, network.host and security.insecure can be allowed"), errors);
+        fields.refuse("entitlements", Some("only device, network.host and security.insecure are supported"), errors);
     }
     let (contexts, needs) = contexts(project, &fields);
     let container = ContainerSpec {
@@ -101,7 +101,7 @@ pub(super) fn spec(
     };
     let network = fields.text("network");
     if network.as_deref().is_some_and(|network| !["default", "none", "host"].contains(&network)) {
-        fields.refuse("network", Some("a RUN has the default network, none or the host's"), errors);
+        fields.refuse("network", Some("the build network must be default, none or host"), errors);
     }
     let found = Build {
         image: project.image_name(service),
@@ -141,11 +141,11 @@ fn refuse(fields: &Fields, errors: &mut Vec<Error>) {
     for key in ["provenance", "sbom"] {
         let value = fields.take(key);
         if value.is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some("false")) {
-            fields.refuse(key, Some("attestations are not made"), errors);
+            fields.refuse(key, Some("the builder does not generate attestations"), errors);
         }
     }
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
-        fields.refuse("isolation", Some("that is of Windows"), errors);
+        fields.refuse("isolation", Some("it applies only to Windows containers"), errors);
     }
 }
 
@@ -183,7 +183,7 @@ fn secrets(
         let id = own.text("target").unwrap_or_else(|| source.clone());
         for key in ["uid", "gid", "mode"] {
             if own.take(key).is_some() {
-                own.refuse(key, Some("the Dockerfile's --mount=type=secret says whose the file is"), errors);
+                own.refuse(key, Some("set uid, gid and mode on --mount=type=secret in the Dockerfile"), errors);
             }
         }
         let object = project.secrets.get(&source);
@@ -193,7 +193,9 @@ fn secrets(
             None if object.is_some_and(|object| object.get("external").and_then(Node::as_bool) == Some(true)) => {
                 own.invalid(
                     "source",
-                    format!("secret {source:?} is external: a build needs a file or a variable"),
+                    format!(
+                        "secret {source:?} is external: a build secret must come from a file or an environment variable"
+                    ),
                     errors,
                 );
             }

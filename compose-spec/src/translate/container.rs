@@ -28,7 +28,7 @@ pub fn spec(
     let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
     errors.extend(own.into_iter().filter(|error| !told.contains(&error.to_string())));
     if image.is_none() && !is_built {
-        fields.invalid("image", format!("service {:?} names no image", service.name), errors);
+        fields.invalid("image", format!("service {:?} has no image", service.name), errors);
     }
     let (resources, reserved) = resources::all(fields, errors);
     let (devices, mut device_requests) = devices(fields, errors);
@@ -151,14 +151,14 @@ fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<Device
         if request.is_none() && !source.starts_with('/') {
             device.refuse(
                 "source",
-                Some("give a path such as /dev/fuse, or a CDI device: vendor.com/class=name"),
+                Some("use a path such as /dev/fuse, or a CDI device such as vendor.com/class=name"),
                 errors,
             );
         }
         let target = device.text("target").unwrap_or_else(|| source.clone());
         let permissions = device.text("permissions").unwrap_or_else(|| "rwm".into());
         if permissions.is_empty() || !permissions.chars().all(|c| "rwm".contains(c)) {
-            device.invalid("permissions", format!("{permissions:?} is not made of r, w and m"), errors);
+            device.invalid("permissions", format!("{permissions:?} must be a combination of r, w and m"), errors);
         }
         device.finish(errors);
         match request {
@@ -182,7 +182,7 @@ fn exposed(fields: &Fields, errors: &mut Vec<Error>) -> Vec<String> {
                 let new = (first..=last).filter(|port| seen.insert((*port, protocol.to_owned())));
                 exposed.extend(new.map(|port| format!("{port}/{protocol}")));
             }
-            _ => fields.invalid("expose", format!("{text:?} is no port: expected PORT[-PORT][/PROTOCOL]"), errors),
+            _ => fields.invalid("expose", format!("invalid port {text:?}: expected PORT[-PORT][/PROTOCOL]"), errors),
         }
     }
     exposed

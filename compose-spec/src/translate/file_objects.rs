@@ -49,12 +49,12 @@ fn object(
     let data = if external { None } else { content(project, &format!("{section}.{key}"), &fields, files, errors) };
     for key in ["driver", "driver_opts"] {
         if fields.take(key).is_some() {
-            fields.refuse(key, Some("Orca keeps secrets itself, by no plug-in"), errors);
+            fields.refuse(key, Some("Orca uses its built-in secret store and has no driver plugins"), errors);
         }
     }
     let template = fields.text("template_driver");
     if template.as_ref().is_some_and(|driver| driver != "golang") {
-        fields.invalid("template_driver", "there is no other than golang".to_owned(), errors);
+        fields.invalid("template_driver", "only golang is supported".to_owned(), errors);
     }
     fields.finish(errors);
     let data = data?;

@@ -43,7 +43,7 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
             let path = join(&project.directory, path);
             let bytes = files.read(&path).map_err(|error| error.to_string())?;
             let bytes = bytes.ok_or_else(|| format!("{} does not exist", path.display()))?;
-            String::from_utf8(bytes).map_err(|_| format!("{} is not text", path.display()))
+            String::from_utf8(bytes).map_err(|_| format!("{} is not valid UTF-8", path.display()))
         };
         if let Err(reason) = security.add(&option, read) {
             fields.invalid("security_opt", format!("{option:?}: {reason}"), errors);
@@ -55,15 +55,15 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
 /// Rejects attributes that require Windows containers or storage driver plugins, and explains why.
 pub fn refuse_others(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.text("isolation").is_some_and(|mode| mode != "default") {
-        fields.refuse("isolation", Some("only default: the others are Windows'"), errors);
+        fields.refuse("isolation", Some("isolation modes other than default apply only to Windows containers"), errors);
     }
     for key in ["cpu_count", "cpu_percent", "credential_spec"] {
         if fields.take(key).is_some() {
-            fields.refuse(key, Some("it is for Windows containers"), errors);
+            fields.refuse(key, Some("it applies only to Windows containers"), errors);
         }
     }
     if fields.take("storage_opt").is_some() {
-        let reason = "what a container writes beside its mounts has no limit; use read_only, and tmpfs with a size";
+        let reason = "the size of the writable layer cannot be limited; use read_only and a tmpfs with a size";
         fields.refuse("storage_opt", Some(reason), errors);
     }
 }

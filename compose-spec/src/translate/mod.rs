@@ -162,7 +162,11 @@ fn service(
         None => fields.invalid("scale", "too many replicas", errors),
     }
     if replicas.is_some_and(|replicas| replicas > 1) && spec.container_name.is_some() {
-        fields.invalid("container_name", "only one container can have this name: drop it or scale to 1", errors);
+        fields.invalid(
+            "container_name",
+            "container name must be unique: remove container_name or scale the service to 1",
+            errors,
+        );
     }
     // The deploy code reads this key, which preserves a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
@@ -207,15 +211,19 @@ fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
         Some("build") => fields.refuse("pull_policy", Some("the service has no build section"), errors),
         Some("refresh") if fields.take("pull_refresh_after").is_none() => fields.refuse(
             "pull_policy",
-            Some("say how often: pull_refresh_after, daily, weekly or every_<duration>"),
+            Some("refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>"),
             errors,
         ),
         Some("refresh") if !fields.text("pull_refresh_after").is_some_and(|text| is_period(&text)) => {
-            fields.invalid("pull_refresh_after", "expected a time such as 1d12h, of w, d, h, m and s", errors);
+            fields.invalid(
+                "pull_refresh_after",
+                "expected a duration such as 1d12h, with units w, d, h, m or s",
+                errors,
+            );
         }
         Some("refresh") => {}
         _ if fields.take("pull_refresh_after").is_some() => {
-            fields.refuse("pull_refresh_after", Some("it belongs to pull_policy: refresh"), errors);
+            fields.refuse("pull_refresh_after", Some("it requires pull_policy: refresh"), errors);
         }
         _ => {}
     }
@@ -224,7 +232,7 @@ fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.flag("use_api_socket") {
         fields.refuse(
             "use_api_socket",
-            Some("whoever has Orca's API is root on the node; mount its socket by hand if that is meant"),
+            Some("access to Orca's API is equivalent to root on the node; bind-mount the socket explicitly if you need it"),
             errors,
         );
     }

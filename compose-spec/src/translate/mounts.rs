@@ -51,7 +51,7 @@ fn one(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mou
         "tmpfs" => tmpfs(mount, errors),
         "image" => image(mount, source.unwrap_or_default(), errors),
         _ => {
-            mount.refuse("type", Some("only volume, bind, tmpfs and image"), errors);
+            mount.refuse("type", Some("use volume, bind, tmpfs or image"), errors);
             return None;
         }
     };
@@ -79,12 +79,16 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<E
     let fields = Fields::new(node, format!("volumes.{key}"));
     fields.take("name");
     if fields.text("driver").is_some_and(|driver| driver != "local") {
-        fields.refuse("driver", Some("only local"), errors);
+        fields.refuse("driver", Some("only the local driver is available"), errors);
     }
     let external = fields.flag("external");
     let driver_opts = fields.strings("driver_opts");
     for option in driver_opts.keys().filter(|option| !["type", "o", "device"].contains(&option.as_str())) {
-        fields.refuse(&format!("driver_opts.{option}"), Some("the local driver has type, o and device"), errors);
+        fields.refuse(
+            &format!("driver_opts.{option}"),
+            Some("the local driver accepts only type, o and device"),
+            errors,
+        );
     }
     let mut labels = fields.strings("labels");
     if !external {
@@ -103,7 +107,7 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
         propagation = options.text("propagation").map_or(Propagation::Rprivate, |word| {
             Propagation::of_word(&word).unwrap_or_else(|| {
-                options.invalid("propagation", format!("{word:?} is no mount propagation"), errors);
+                options.invalid("propagation", format!("invalid mount propagation {word:?}"), errors);
                 Propagation::Rprivate
             })
         });
@@ -140,7 +144,7 @@ fn tmpfs(mount: &Fields, errors: &mut Vec<Error>) -> MountSource {
 
 fn image(mount: &Fields, image: String, errors: &mut Vec<Error>) -> MountSource {
     if image.is_empty() {
-        mount.invalid("source", "it must name an image", errors);
+        mount.invalid("source", "an image name is required", errors);
     }
     let mut subpath = None;
     if let Some(options) = mount.nested("image") {
@@ -173,7 +177,7 @@ fn tmpfs_line(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mo
             "ro" => read_only = true,
             "rw" => read_only = false,
             _ if is_tmpfs_option(option) => further.push(option.to_owned()),
-            _ => fields.refuse("tmpfs", Some("its options are those of tmpfs(5) and mount(8)"), errors),
+            _ => fields.refuse("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), errors),
         }
     }
     Some(Mount { target: clean(target), read_only, source: MountSource::Tmpfs { size, mode, options: further } })

@@ -45,7 +45,7 @@ fn network(project: &Project, key: &str, name: String, fields: &Fields, errors: 
         None | Some("bridge" | "overlay" | "default") => String::new(),
         Some(driver @ ("macvlan" | "ipvlan")) => driver.into(),
         Some(_) => {
-            let hint = "only macvlan, ipvlan, and bridge and overlay, which are the same here";
+            let hint = "use bridge, overlay, macvlan or ipvlan (bridge and overlay are equivalent here)";
             fields.refuse("driver", Some(hint), errors);
             String::new()
         }
@@ -54,7 +54,7 @@ fn network(project: &Project, key: &str, name: String, fields: &Fields, errors: 
     match LinkOptions::parse(&driver, &options) {
         Err(error) => fields.invalid("driver_opts", error.to_string(), errors),
         Ok(LinkOptions { host_binding: Some(_), .. }) => {
-            let reason = "of a project's networks the address is said with each port: ports: [\"ADDRESS:PORT:PORT\"]";
+            let reason = "a default host binding address is not supported on project networks; set the address on each port: ports: [\"ADDRESS:PORT:PORT\"]";
             fields.invalid("driver_opts", reason, errors);
         }
         Ok(_) => {}
@@ -84,16 +84,20 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
     let mut subnets: Vec<IpSubnet> = Vec::new();
     let Some(config) = fields.nested("ipam") else { return subnets };
     if config.text("driver").is_some_and(|driver| driver != "default") {
-        config.refuse("driver", Some("only default"), errors);
+        config.refuse("driver", Some("only the default IPAM driver is available"), errors);
     }
     if config.take("options").is_some() {
-        config.refuse("options", Some("the default driver has none"), errors);
+        config.refuse("options", Some("the default IPAM driver has no options"), errors);
     }
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));
         if let Some(subnet) = self::pool(&pool, ipam, errors) {
             if subnets.iter().any(|other| other.is_ipv4() == subnet.is_ipv4()) {
-                pool.invalid("subnet", format!("{subnet} comes second: a network has one subnet of a family"), errors);
+                pool.invalid(
+                    "subnet",
+                    format!("cannot add {subnet}: a network can have only one subnet per address family"),
+                    errors,
+                );
             }
             subnets.push(subnet);
         }
@@ -118,7 +122,7 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
             "aux_addresses"
         };
         if range.is_some() || gateway.is_some() || !auxiliary.is_empty() {
-            pool.invalid(key, "it needs a subnet beside it", errors);
+            pool.invalid(key, "subnet must also be set", errors);
         }
         return None;
     };
@@ -132,7 +136,7 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
         |address: IpAddr| subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size());
     match range {
         Some(range) if subnet.contains(range.network()) && range.prefix() >= subnet.prefix() => ipam.ranges.push(range),
-        Some(range) => pool.invalid("ip_range", format!("{range} lies outside of {subnet}"), errors),
+        Some(range) => pool.invalid("ip_range", format!("{range} is outside subnet {subnet}"), errors),
         None => {}
     }
     match gateway {
@@ -169,10 +173,10 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
     let links = links(fields);
     let mac = mac_address(fields, errors);
     if mac.is_some() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
-        fields.invalid("mac_address", "it needs networks of one's own, not those of network_mode", errors);
+        fields.invalid("mac_address", "cannot be combined with a network_mode other than bridge", errors);
     }
     if !links.is_empty() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
-        fields.invalid("links", "links need networks of one's own, not those of network_mode", errors);
+        fields.invalid("links", "cannot be combined with a network_mode other than bridge", errors);
     }
     match fields.text("network_mode").as_deref() {
         None => {}
@@ -192,7 +196,8 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
             Some(("service", key)) => return NetworkMode::Service(key.to_owned()),
             Some(("container", name)) => return NetworkMode::Container(name.to_owned()),
             _ => {
-                let hint = "only none, host, bridge, service:NAME and container:NAME; for others use networks";
+                let hint =
+                    "use none, host, bridge, service:NAME or container:NAME, or list other networks under networks";
                 fields.refuse("network_mode", Some(hint), errors);
                 return NetworkMode::None;
             }
@@ -211,7 +216,7 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
         (mac, attachments.iter_mut().min_by_key(|((_, priority, key), _)| (*priority, key.clone())))
     {
         if first.mac_address.is_some_and(|other| other != mac) {
-            let reason = format!("network {} gives the service another one there", first.network);
+            let reason = format!("conflicts with the mac_address set for network {}", first.network);
             fields.invalid("mac_address", reason, errors);
         }
         first.mac_address = Some(mac);
@@ -241,7 +246,7 @@ fn attachment(project: &Project, key: &str, fields: Fields, errors: &mut Vec<Err
         let text = fields.text(field)?;
         let ip = text.parse().ok().filter(fits);
         if ip.is_none() {
-            fields.invalid(field, format!("{text:?} is not an address of its family"), errors);
+            fields.invalid(field, format!("{text:?} is not a valid address of this IP version"), errors);
         }
         ip
     };
@@ -275,7 +280,7 @@ fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions
     }
     if let Some(name) = fields.text("interface_name") {
         if options.interface_name.as_ref().is_some_and(|other| *other != name) {
-            fields.invalid("interface_name", "driver_opts give the device another name", errors);
+            fields.invalid("interface_name", "conflicts with the interface name set in driver_opts", errors);
         }
         options.interface_name = Some(name);
     }
@@ -285,7 +290,7 @@ fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions
 fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for text in fields.texts("link_local_ips") {
-        let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is no address"));
+        let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is not an IP address"));
         match address.and_then(|address| model::check_link_local(address).map(|()| address)) {
             Ok(address) => addresses.push(address),
             Err(reason) => fields.invalid("link_local_ips", reason, errors),
@@ -306,8 +311,7 @@ pub fn check_way_in(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: 
     let network = |name: &str| stack.networks.iter().find(|network| network.name == name);
     let is_elsewhere = |on: &AttachmentSpec| network(&on.network).is_some_and(NetworkSpec::is_elsewhere);
     if !spec.ports.is_empty() && !attachments.is_empty() && attachments.iter().all(is_elsewhere) {
-        let reason =
-            "on macvlan and ipvlan networks alone containers are reached at addresses of their own: leave ports out";
+        let reason = "cannot publish ports of a service that has only macvlan or ipvlan networks: remove ports and connect to the container's address directly";
         fields.invalid("ports", reason, errors);
     }
 }
@@ -340,7 +344,7 @@ fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
     let snat = fields.chooses("x-orca-source", "client", "snat", errors);
     let target = fields.integer("target").and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
     let Some(target) = target else {
-        fields.invalid("target", "not a port: 1 to 65535", errors);
+        fields.invalid("target", "expected a port from 1 to 65535", errors);
         return None;
     };
     let (published, choose_from) = match fields.text("published").as_deref() {
@@ -359,7 +363,7 @@ fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
         Some("udp") => Protocol::Udp,
         Some("sctp") => Protocol::Sctp,
         Some(_) => {
-            fields.refuse("protocol", Some("only tcp, udp and sctp"), errors);
+            fields.refuse("protocol", Some("use tcp, udp or sctp"), errors);
             return None;
         }
     };

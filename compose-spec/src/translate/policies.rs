@@ -23,7 +23,7 @@ pub fn restart(fields: &Fields, errors: &mut Vec<Error>) -> RestartPolicy {
             _ => {
                 fields.invalid(
                     "restart",
-                    format!("{text:?} is none of no, always, on-failure[:n], unless-stopped"),
+                    format!("{text:?} must be one of no, always, on-failure[:n], unless-stopped"),
                     errors,
                 );
                 return policy;
@@ -48,7 +48,7 @@ pub fn restart(fields: &Fields, errors: &mut Vec<Error>) -> RestartPolicy {
             Some("on-failure") => RestartCondition::OnFailure,
             Some("none") => RestartCondition::No,
             Some(other) => {
-                deploy.invalid("condition", format!("{other:?} is none of none, on-failure, any"), errors);
+                deploy.invalid("condition", format!("{other:?} must be one of none, on-failure, any"), errors);
                 RestartCondition::No
             }
         },
@@ -99,7 +99,7 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
         None => LogDriver::Default,
         Some(Ok(driver)) => driver,
         Some(Err(_)) => {
-            logging.refuse("driver", Some("only json-file, local, journald, syslog and none"), errors);
+            logging.refuse("driver", Some("use json-file, local, journald, syslog or none"), errors);
             LogDriver::Default
         }
     };
@@ -107,7 +107,7 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {
-            logging.refuse(&format!("options.{option}"), Some("it is no option of this logging driver"), errors);
+            logging.refuse(&format!("options.{option}"), Some("unknown option for this logging driver"), errors);
         }
         Err(LogError::Value { option, value, reason }) => {
             logging.invalid(&format!("options.{option}"), format!("{value:?}: {reason}"), errors);
@@ -131,12 +131,12 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
     spec.labels = deploy.strings("labels");
     let mode = deploy.text("mode").unwrap_or_else(|| "replicated".into());
     if !["replicated", "global", "replicated-job", "global-job"].contains(&mode.as_str()) {
-        let reason = format!("{mode:?} is none of replicated, global, replicated-job, global-job");
+        let reason = format!("{mode:?} must be one of replicated, global, replicated-job, global-job");
         deploy.invalid("mode", reason, errors);
     }
     let ends = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
     if mode.ends_with("-job") && !ends {
-        deploy.invalid("mode", "a job restarts its containers on failure or not at all", errors);
+        deploy.invalid("mode", "the restart condition of a job must be on-failure or none", errors);
     }
     spec.endpoint_mode = match deploy.text("endpoint_mode").as_deref() {
         None | Some("vip") => EndpointMode::Vip,
@@ -152,7 +152,7 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
     };
     let is_balanced = spec.endpoint_mode == EndpointMode::Vip || !spec.ports.is_empty();
     if spec.balancing != Balancing::default() && !is_balanced {
-        let reason = "with dnsrr and no published port clients choose: leave x-orca-affinity and x-orca-prefer out";
+        let reason = "x-orca-affinity and x-orca-prefer have no effect with dnsrr and no published ports, because clients choose the backend: remove them";
         deploy.invalid("endpoint_mode", reason, errors);
     }
     if let Some(section) = deploy.nested("placement") {
@@ -163,7 +163,7 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
         let Some(section) = deploy.nested(key) else { continue };
         let config = update_config(&section, errors);
         if key == "rollback_config" && config.failure_action == FailureAction::Rollback {
-            section.invalid("failure_action", "a way back that fails can pause or continue", errors);
+            section.invalid("failure_action", "the failure action of a rollback must be pause or continue", errors);
         }
         section.finish(errors);
         // Otherwise the section has no effect, and `only_for_stacks` warns the user.
@@ -186,14 +186,14 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) 
         match preference.text("spread").map(|text| text.parse()) {
             Some(Ok(attribute)) => spec.placement.preferences.push(attribute),
             Some(Err(error)) => preference.invalid("spread", error.to_string(), errors),
-            None => preference.invalid("spread", "say over what to spread", errors),
+            None => preference.invalid("spread", "a label to spread tasks over is required", errors),
         }
         preference.finish(errors);
     }
     match section.integer("max_replicas_per_node").map(u32::try_from) {
         None => {}
         Some(Ok(most)) => spec.placement.max_replicas = most,
-        Some(Err(_)) => section.invalid("max_replicas_per_node", "must not be negative, nor so large", errors),
+        Some(Err(_)) => section.invalid("max_replicas_per_node", "must be from 0 to 4294967295", errors),
     }
 }
 
@@ -202,7 +202,7 @@ fn update_config(section: &Fields, errors: &mut Vec<Error>) -> UpdateConfig {
     match section.integer("parallelism").map(u32::try_from) {
         None => {}
         Some(Ok(parallelism)) => config.parallelism = parallelism,
-        Some(Err(_)) => section.invalid("parallelism", "must not be negative, nor so large", errors),
+        Some(Err(_)) => section.invalid("parallelism", "must be from 0 to 4294967295", errors),
     }
     config.delay = section.duration("delay", errors).unwrap_or(config.delay);
     config.monitor = section.duration("monitor", errors).unwrap_or(config.monitor);

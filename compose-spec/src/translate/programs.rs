@@ -15,7 +15,7 @@ use crate::service::Service;
 use crate::validate::dependency_order;
 
 /// The hint for rejecting `models` when no model runner is available.
-const NO_MODELS: &str = "it needs the model runner's program: docker-model, in PATH or among Docker's CLI plug-ins";
+const NO_MODELS: &str = "the docker-model executable must be in PATH or installed as a Docker CLI plugin";
 
 /// A service that a provider plugin manages instead of containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,12 +90,12 @@ pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>)
         }
     }
     if service.node.at(&["provider", "type"]).and_then(Node::as_str).is_none() {
-        fields.invalid("provider", "it has no type", errors);
+        fields.invalid("provider", "type is required", errors);
     }
     if service.networks().any(|(name, _)| name != "default") {
-        fields.refuse("networks", Some("a provider's service has no container"), errors);
+        fields.refuse("networks", Some("a provider service has no containers"), errors);
     }
-    fields.finish_with(Some("a provider's service has no container"), errors);
+    fields.finish_with(Some("a provider service has no containers"), errors);
 }
 
 /// Returns the container services that `service` depends on. A dependency on a provider service is replaced by that

@@ -11,22 +11,22 @@ use crate::project::Project;
 
 /// Service attributes that are not part of the container spec, each with a description of its effect.
 pub const ELSEWHERE: [(&str, &str); 10] = [
-    ("attach", "whose output up shows"),
-    ("build", "the image that compose build, up, create and run make"),
-    ("depends_on", "the order in which services start and stop"),
-    ("develop", "what compose watch does when files change"),
-    ("label_file", "its labels are among the labels"),
+    ("attach", "controls whether up shows the service's logs"),
+    ("build", "defines the image that compose build, up, create and run build"),
+    ("depends_on", "sets the order in which services start and stop"),
+    ("develop", "configures what compose watch does when files change"),
+    ("label_file", "merged into the service's labels"),
     (
         "models",
-        "by the model runner's program, docker-model: up has it pull and configure them, and tells the service where they answer",
+        "up pulls and configures the models with the model runner (docker-model) and passes their endpoint to the service",
     ),
-    ("platform", "the image that is pulled"),
-    ("profiles", "whether the service takes part"),
+    ("platform", "selects the platform of the pulled image"),
+    ("profiles", "controls whether the service is enabled"),
     (
         "provider",
-        "up, stop and down run its program, docker-TYPE or TYPE, and dependents get the variables that it sets",
+        "up, stop and down run the provider (docker-TYPE or TYPE), and dependent services receive the variables that it sets",
     ),
-    ("scale", "the number of containers"),
+    ("scale", "sets the number of containers"),
 ];
 
 /// How Orca handles one attribute.
@@ -43,9 +43,9 @@ pub enum Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Carried => f.write_str("carried"),
-            Self::Elsewhere(what) => write!(f, "carried: {what}"),
-            Self::Refused(reason) => write!(f, "refused: {reason}"),
+            Self::Carried => f.write_str("supported"),
+            Self::Elsewhere(what) => write!(f, "supported: {what}"),
+            Self::Refused(reason) => write!(f, "rejected: {reason}"),
         }
     }
 }
@@ -71,8 +71,10 @@ fn of_stacks<'a>(name: &'a str, service: &'a Node) -> impl Iterator<Item = (Stri
 pub fn only_for_stacks(project: &Project) -> Option<Warning> {
     let found = project.services().flat_map(|service| of_stacks(service.name, service.node));
     let (paths, places): (Vec<String>, Vec<Span>) = found.unzip();
-    let message =
-        format!("{}: for stacks and services only; up makes changed containers anew at once", paths.join(", "));
+    let message = format!(
+        "{}: applies only to stacks and services; up recreates changed containers without a rolling update",
+        paths.join(", ")
+    );
     places.first().map(|at| Warning::new(*at, message).locate(&project.sources))
 }
 
@@ -139,7 +141,8 @@ fn of_resource(section: &str, name: &str, node: &Node, refused: &mut BTreeMap<St
         }
         rows.extend(found);
         if section == "services" && key == "deploy" {
-            let outcome = Outcome::Elsewhere("by stack deploy; up makes changed containers anew at once");
+            let outcome =
+                Outcome::Elsewhere("by stack deploy only; up recreates changed containers without a rolling update");
             rows.extend(of_stacks(name, node).map(|(path, _)| Row { path, outcome: outcome.clone() }));
         }
     }

@@ -65,12 +65,12 @@ fn generic_resources(section: &Fields, errors: &mut Vec<Error>) -> BTreeMap<Stri
                 let count = spec.integer("value").and_then(|value| u64::try_from(value).ok());
                 match (spec.text("kind").filter(|kind| !kind.is_empty()), count) {
                     (Some(kind), Some(count)) => drop(generic.insert(kind, count)),
-                    (None, _) => spec.invalid("kind", "say of what", errors),
+                    (None, _) => spec.invalid("kind", "a resource kind is required", errors),
                     (_, None) => spec.invalid("value", "expected a number", errors),
                 }
                 spec.finish(errors);
             }
-            None => resource.invalid("discrete_resource_spec", "say how many of what", errors),
+            None => resource.invalid("discrete_resource_spec", "kind and value are required", errors),
         }
         resource.finish(errors);
     }
@@ -97,7 +97,7 @@ pub fn device_requests(fields: &Fields, key: &'static str, errors: &mut Vec<Erro
 fn nano_cpus(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Option<u64> {
     let cpus = fields.take(key).and_then(Node::as_float)?;
     if !(0.0..=1_000_000.0).contains(&cpus) {
-        fields.invalid(key, "not a number of CPUs", errors);
+        fields.invalid(key, "expected a number of CPUs from 0 to 1000000", errors);
         return None;
     }
     Some((cpus * NANO).round() as u64)
@@ -126,7 +126,7 @@ fn block_io(fields: &Fields, errors: &mut Vec<Error>) -> BlockIo {
         write_iops: rates(&section, "device_write_iops", "rate", errors),
     };
     if section.integer("weight").is_some_and(|weight| !(0..=1000).contains(&weight)) {
-        section.invalid("weight", "it is from 10 to 1000", errors);
+        section.invalid("weight", "must be from 10 to 1000", errors);
     }
     section.finish(errors);
     block_io

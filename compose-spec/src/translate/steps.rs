@@ -27,7 +27,7 @@ pub fn of(project: &Project, service: Service, spec: &mut ServiceSpec, errors: &
         let hook = Fields::new(node, format!("services.{}.pre_start[{index}]", service.name));
         let key = format!("{}-pre_start-{index}", service.name);
         if project.any_service(&key).is_some() {
-            let reason = format!("it would have the name of service {key:?}: rename that one");
+            let reason = format!("the hook's generated name conflicts with service {key:?}: rename that service");
             errors.push(Error::invalid(node.span, format!("services.{}.pre_start[{index}]", service.name), reason));
         }
         let mut depends_on = spec.depends_on.clone();
@@ -67,7 +67,7 @@ fn container(
     errors: &mut Vec<Error>,
 ) -> ContainerSpec {
     if hook.flag("per_replica") {
-        let hint = "a step runs once for the service; what each container needs belongs to its own command";
+        let hint = "a pre_start hook runs once per service; move per-container setup into the service's command";
         hook.refuse("per_replica", Some(hint), errors);
     }
     // The canonical form fills in the service's image if the hook does not specify one.

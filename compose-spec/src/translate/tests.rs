@@ -152,10 +152,10 @@ fn what_cant_be_carried_is_refused_by_name_and_place() {
         "services:\n  a:\n    image: x\n    storage_opt: {size: 1G}\n    volumes: [{type: npipe, source: /a, target: /b}]\n    deploy: {mode: sometimes}\n    network_mode: weave\n",
     );
     let expected = [
-        "/p/compose.yaml:4:5: services.a.storage_opt: not supported by orca: what a container writes beside its mounts has no limit; use read_only, and tmpfs with a size",
-        "/p/compose.yaml:7:5: services.a.network_mode: not supported by orca: only none, host, bridge, service:NAME and container:NAME; for others use networks",
-        "/p/compose.yaml:5:16: services.a.volumes[0].type: not supported by orca: only volume, bind, tmpfs and image",
-        "/p/compose.yaml:6:20: services.a.deploy.mode: \"sometimes\" is none of replicated, global, replicated-job, global-job",
+        "/p/compose.yaml:4:5: services.a.storage_opt: not supported by orca: the size of the writable layer cannot be limited; use read_only and a tmpfs with a size",
+        "/p/compose.yaml:7:5: services.a.network_mode: not supported by orca: use none, host, bridge, service:NAME or container:NAME, or list other networks under networks",
+        "/p/compose.yaml:5:16: services.a.volumes[0].type: not supported by orca: use volume, bind, tmpfs or image",
+        "/p/compose.yaml:6:20: services.a.deploy.mode: \"sometimes\" must be one of replicated, global, replicated-job, global-job",
     ];
     assert_eq!(found, expected);
 }
@@ -188,7 +188,7 @@ services:
     // Outside a stack, the update settings have no effect and produce a warning.
     assert_eq!(self::stack(text).services[0].update, None);
     let told = only_for_stacks(&project(text).unwrap()).unwrap().to_string();
-    let paths = "services.a.deploy.update_config, services.other.deploy.rollback_config: for stacks";
+    let paths = "services.a.deploy.update_config, services.other.deploy.rollback_config: applies only to stacks";
     assert!(told.starts_with("/p/compose.yaml:") && told.contains(paths), "{told}");
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
@@ -197,9 +197,9 @@ services:
     assert_eq!((back.failure_action.word(), back.order.word()), ("continue", "start-first"));
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";
     let refused = stack_of(bad, &TranslateOptions { rolls: true, ..TranslateOptions::default() }).unwrap_err();
-    assert!(refused.to_string().contains("can pause or continue"), "{refused}");
+    assert!(refused.to_string().contains("must be pause or continue"), "{refused}");
     let bad = "services: {a: {image: x, deploy: {mode: global-job, restart_policy: {condition: any}}}}";
-    assert!(refusals(bad)[0].contains("a job restarts its containers on failure or not at all"));
+    assert!(refusals(bad)[0].contains("the restart condition of a job must be on-failure or none"));
     let bad = "services: {a: {image: x, deploy: {placement: {constraints: [node.colour==red]}}}}";
     assert!(refusals(bad)[0].contains("node.colour"));
 }
@@ -253,7 +253,7 @@ networks: {front: {}}
         assert_eq!(links, ["database=db", "other=theirs"]);
     }
     let found = refusals("name: p\nservices: {a: {image: a}, b: {image: a, network_mode: host, links: ['a:x']}}\n");
-    assert!(found[0].contains("services.b.links") || found[0].contains("links need"), "{found:?}");
+    assert!(found[0].contains("services.b.links") || found[0].contains("links: cannot be combined"), "{found:?}");
 }
 
 #[test]
@@ -284,8 +284,14 @@ networks: {{front: {{}}, back: {{}}}}
     assert_eq!((back.interface_name.as_deref(), back.link_local.len()), (Some("lan"), 2));
     assert_eq!(back.sysctls, [("net.ipv4.conf.IFNAME.log_martians".to_owned(), "1".to_owned())].into());
     for (more, words) in [
-        ("        mac_address: 02:42:00:00:00:08", "mac_address: network shop_back gives"),
-        ("  b: {image: a, network_mode: host, mac_address: '02:42:00:00:00:08'}", "networks of one's own"),
+        (
+            "        mac_address: 02:42:00:00:00:08",
+            "mac_address: conflicts with the mac_address set for network shop_back",
+        ),
+        (
+            "  b: {image: a, network_mode: host, mac_address: '02:42:00:00:00:08'}",
+            "mac_address: cannot be combined with a network_mode",
+        ),
         (
             "  b: {image: a, networks: {front: {driver_opts: {a.b: c}}}}",
             "driver_opts.a.b: not supported by orca: the options are",
@@ -293,7 +299,7 @@ networks: {{front: {{}}, back: {{}}}}
         ("  b: {image: a, networks: {front: {link_local_ips: [10.0.0.1]}}}", "10.0.0.1 is not link-local"),
         (
             "  b: {image: a, networks: {front: {interface_name: x, driver_opts: {com.docker.network.endpoint.ifname: y}}}}",
-            "driver_opts give the device another name",
+            "conflicts with the interface name set in driver_opts",
         ),
     ] {
         let found = refusals(text(more).leak());
@@ -306,7 +312,11 @@ fn ports_need_a_network_by_way_of_the_host() {
     let text = "name: p\nservices:\n  a: {image: a, ports: ['80:80'], networks: [lan]}\n  b: {image: a, ports: ['81:80'], networks: [lan, default]}\nnetworks: {lan: {driver: ipvlan, driver_opts: {parent: eth0, ipvlan_mode: l3}}}\n";
     let found = refusals(text);
     assert_eq!(found.len(), 1, "{found:#?}");
-    assert!(found[0].contains("services.a.ports: on macvlan and ipvlan networks alone"), "{found:#?}");
+    assert!(
+        found[0]
+            .contains("services.a.ports: cannot publish ports of a service that has only macvlan or ipvlan networks"),
+        "{found:#?}"
+    );
 }
 
 #[test]
@@ -331,11 +341,11 @@ networks:
         "networks.a.enable_ipv4: a network without IPv4",
         "networks.b.ipam.config[0].subnet: fd00:7::/64 is IPv6: set enable_ipv6",
         "networks.c.driver_opts: option com.docker.network.bridge.default_bridge=true",
-        "networks.c.ipam.config[0].ip_range: 10.8.0.0/25 lies outside",
+        "networks.c.ipam.config[0].ip_range: 10.8.0.0/25 is outside subnet",
         "networks.c.ipam.config[0].gateway: 10.7.0.255 is not a usable",
         "networks.c.ipam.config[0].aux_addresses: x: \"10.9.0.1\"",
-        "networks.c.ipam.config[1].subnet: 10.9.0.0/24 comes second",
-        "networks.d.ipam.config[0].gateway: it needs a subnet",
+        "networks.c.ipam.config[1].subnet: cannot add 10.9.0.0/24",
+        "networks.d.ipam.config[0].gateway: subnet must also be set",
     ] {
         assert!(found.iter().any(|line| line.contains(words)), "{words} is not in {found:#?}");
     }
@@ -404,7 +414,7 @@ fn modes_and_options_that_there_are_none_of_are_refused() {
         "services.a.uts: \"private-ish\"",
         "/p/none.json does not exist",
         "services.a.security_opt: \"proc=unmask\": expected apparmor=PROFILE",
-        "services.a.cpu_count: not supported by orca: it is for Windows",
+        "services.a.cpu_count: not supported by orca: it applies only to Windows",
         "services.a.isolation: not supported by orca",
     ] {
         assert!(found.iter().any(|line| line.contains(expected)), "{expected}: {found:#?}");
@@ -493,7 +503,7 @@ fn steps_before_the_start_are_services_that_their_service_waits_for() {
                 && step.container.labels["com.docker.compose.service"] == "app"
         );
         let targets: Vec<&str> = step.container.mounts.iter().map(|mount| mount.target.as_str()).collect();
-        assert_eq!(targets, ["/d", "/b"], "only what all replicas share");
+        assert_eq!(targets, ["/d", "/b"], "hooks get only the mounts that all replicas share");
         let attachment = &step.network.attachments()[0];
         assert!(attachment.aliases.is_empty() && attachment.ipv4_address.is_none());
     }
@@ -503,7 +513,7 @@ fn steps_before_the_start_are_services_that_their_service_waits_for() {
         "services:\n  a: {image: x, pre_start: [{command: c, per_replica: true}]}\n  a-pre_start-0: {image: x}\n",
     );
     assert!(
-        told.iter().any(|line| line.contains("would have the name of service"))
+        told.iter().any(|line| line.contains("name conflicts with service"))
             && told.iter().any(|line| line.contains("per_replica")),
         "{told:?}"
     );

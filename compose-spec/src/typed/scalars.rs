@@ -106,7 +106,7 @@ fn mode(node: &Node, path: &Path) -> Result<Value, Error> {
         _ => integer(node, path)?,
     };
     if !(0..=0o7777).contains(&bits) {
-        return Err(Error::invalid(node.span, path, format!("0{bits:o} is no file mode")));
+        return Err(Error::invalid(node.span, path, format!("0{bits:o} is not a valid file mode")));
     }
     Ok(Value::String(format!("0{bits:o}")))
 }

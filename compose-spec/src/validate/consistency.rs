@@ -107,7 +107,7 @@ fn references(project: &Project, asked: &[String], service: Service, errors: &mu
     for (known, section, relation, named) in resources {
         for (name, node) in named.into_iter().filter(|(name, _)| !known.contains_key(*name)) {
             let hint = match suggest::closest(name, known.keys().map(String::as_str)) {
-                None => format!(": declare it below \"{section}:\" at the top level"),
+                None => format!(": declare it under \"{section}:\" at the top level"),
                 likely => suggest::did_you_mean(likely),
             };
             undefined(node, relation, name, hint);
@@ -136,7 +136,7 @@ fn missing_service(project: &Project, name: &str) -> String {
     match project.disabled.get(name) {
         Some(node) => {
             let profiles: Vec<&str> = Service { name, node }.texts("profiles").collect();
-            format!(": it is only there with --profile {}", profiles.join(" or --profile "))
+            format!(": enable it with --profile {}", profiles.join(" or --profile "))
         }
         None => suggest::did_you_mean(suggest::closest(name, project.services.keys().map(String::as_str))),
     }

@@ -131,7 +131,7 @@ impl Composer {
         if let Value::Float(number) = value
             && !number.is_finite()
         {
-            return Err(Self::error(span, format!("{text} has no meaning in a Compose file; quote it if it is text")));
+            return Err(Self::error(span, format!("{text} is not a finite number; quote it if it is a string")));
         }
         let mut node = Node::new(value, span);
         node.directive = tag.and_then(directive);
@@ -190,7 +190,7 @@ impl Composer {
 
     fn alias(&mut self, id: usize, span: Span) -> Result<(), Error> {
         if self.stack.iter().any(|frame| frame.anchor == id) {
-            return Err(Self::error(span, "cycle detected: an alias stands inside the node it refers to"));
+            return Err(Self::error(span, "cycle detected: an alias refers to a node that contains it"));
         }
         let Some((target, size, depth)) = self.anchors.get(&id) else {
             return Err(Self::error(span, "unknown alias"));

@@ -25,7 +25,7 @@ pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
         Err(error) => {
             let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
             let at = Span { source, line: line as u32, column: 1 };
-            return Err(Error::Yaml { at: at.into(), reason: "not UTF-8 text".into() });
+            return Err(Error::Yaml { at: at.into(), reason: "the file is not valid UTF-8".into() });
         }
     };
     compose::Composer::new(source).documents(text)

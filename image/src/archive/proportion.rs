@@ -49,7 +49,7 @@ impl<R: Read> Read for Proportionate<R> {
         self.given += count as u64;
         let limit = most_uncompressed(self.taken.get());
         if self.given > limit {
-            return Err(Error::LimitExceeded { what: "uncompressed bytes for its size", limit }.into());
+            return Err(Error::LimitExceeded { what: "uncompressed bytes for its compressed size", limit }.into());
         }
         Ok(count)
     }

@@ -83,7 +83,7 @@ impl<R: Read> TarReader<R> {
             return Err(Error::entry(&path[..64], format!("its name is longer than {PATH_LIMIT} bytes")));
         }
         if extensions.sparse || header.entry_type() == EntryType::GNUSparse {
-            return Err(Error::entry(&path, "sparse files aren't supported: make the archive without --sparse"));
+            return Err(Error::entry(&path, "sparse files are not supported: create the archive without --sparse"));
         }
         let malformed = |field: &str| Error::entry(&path, format!("its {field} is malformed"));
         let size = extensions.size.unwrap_or(header_size);

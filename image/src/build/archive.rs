@@ -35,7 +35,7 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
             Kind::Fifo | Kind::CharDevice(..) | Kind::BlockDevice(..) => continue,
         };
         let size = if let ContextKind::File(size) = kind { size } else { 0 };
-        io::copy(&mut tar, spool).map_err(|error| Error::io("keep", "the archive's files", error))?;
+        io::copy(&mut tar, spool).map_err(|error| Error::io("store", "the archive's files", error))?;
         let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime.0);
         files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime }, offset });
         offset += size;

@@ -120,7 +120,10 @@ impl Context {
             ContextKind::HardLink(target) => {
                 let target = components(&target)?.join(&b'/');
                 let Some((first, seen)) = self.files.get(&target).filter(|(_, seen)| seen.is_file()) else {
-                    return Err(Error::entry(&entry.path, "it is a hard link to what is no file of the context"));
+                    return Err(Error::entry(
+                        &entry.path,
+                        "the hard link target is not a regular file in the build context",
+                    ));
                 };
                 number = *first;
                 content = Some(seen.kind.clone());
@@ -140,13 +143,13 @@ impl Context {
                 }
             };
             if !known.1.is_dir() {
-                return Err(Error::entry(&entry.path, "its parent is no directory"));
+                return Err(Error::entry(&entry.path, "its parent is not a directory"));
             }
             self.names.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
         }
         let (name, dirs) = (parts[parts.len() - 1].to_vec(), parts[..parts.len() - 1].join(&b'/'));
         if !seen.is_dir() && self.names.contains_key(&path) {
-            return Err(Error::entry(&entry.path, "it is a directory and something else"));
+            return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
         }
         self.names.entry(dirs).or_default().insert(name);
         self.files.insert(path, (number, seen));
@@ -214,7 +217,7 @@ impl Context {
         if let Some(expected) = told.filter(|told| *told != digest) {
             let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
             let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
-            let what = format!("{name} of the context, which has changed while it was read");
+            let what = format!("{name} in the build context (the file has changed while being read)");
             return Err(Error::DigestMismatch { what, expected, actual: digest });
         }
         self.held.lock().unwrap_or_else(PoisonError::into_inner).insert(number);

@@ -319,7 +319,7 @@ fn a_context_refuses_what_is_no_tree_and_files_that_change() {
         own.add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0 }).unwrap_err().to_string()
     };
     assert!(add("../x", ContextKind::File(1)).contains("\"..\""));
-    assert!(add("f/x", ContextKind::File(1)).contains("parent is no directory"));
+    assert!(add("f/x", ContextKind::File(1)).contains("parent is not a directory"));
     assert!(add("h", ContextKind::HardLink(b"none".to_vec())).contains("hard link"));
     own.set_digest(5, Digest::of(b"told"));
     assert!(own.receive(5, 3, &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));

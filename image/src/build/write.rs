@@ -177,7 +177,7 @@ impl<'a, W: Write> Writer<'a, W> {
 
     fn owned(&mut self, path: &[u8], seen: &Seen, owner: Option<(u32, u32)>, content: &mut dyn Read) -> Result<()> {
         if seen.kind.is_refused_device() {
-            return Err(Error::entry(path, "it is a device node, which an image may not have"));
+            return Err(Error::entry(path, "device nodes are not allowed in an image"));
         }
         let is_dir = seen.is_dir();
         let (uid, gid) = owner.unwrap_or((seen.uid, seen.gid));
@@ -258,7 +258,10 @@ impl<'a, W: Write> Writer<'a, W> {
             let parts = crate::snapshot::components(&entry.path)?;
             let Some(name) = parts.last() else { continue };
             if name.starts_with(b".wh.") {
-                return Err(Error::entry(&entry.path, "names that begin with .wh. mean deletions in a layer"));
+                return Err(Error::entry(
+                    &entry.path,
+                    "names that start with .wh. are reserved for whiteouts in a layer",
+                ));
             }
             let path = self.place(base, &parts)?;
             self.parents(&path)?;

@@ -42,11 +42,11 @@ impl Filter {
         };
         match key {
             "until" => until(value).map(Filter::Until).ok_or_else(|| {
-                invalid("until is a duration such as 24h, a time such as 2006-01-02T15:04:05Z, or seconds since 1970")
+                invalid("expected a duration such as 24h, a time such as 2006-01-02T15:04:05Z, or a Unix timestamp")
             }),
             "label" => Ok(Filter::Label(label().0, label().1)),
             "label!" => Ok(Filter::NotLabel(label().0, label().1)),
-            _ => Err(invalid("image prune knows the filters until, label and label!")),
+            _ => Err(invalid("image prune supports only the filters until, label and label!")),
         }
     }
 

@@ -46,7 +46,7 @@ fn images_are_found_by_name_id_prefix_and_digest() {
 fn the_latest_images_are_those_that_got_a_name_last() {
     let mut catalog = catalog();
     catalog.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![], NOW + 9);
-    assert_eq!(catalog.latest(9), BTreeSet::from([id(101), id(102)]), "nobody gave the third one a name");
+    assert_eq!(catalog.latest(9), BTreeSet::from([id(101), id(102)]), "the third image is untagged");
     catalog.tag(&name("example.com/db:3"), &id(2), NOW + 5).unwrap();
     assert_eq!(catalog.latest(1), BTreeSet::from([id(102)]));
 }

@@ -97,7 +97,7 @@ fn uncompressed(
         .map_err(|error| Error::io("read", "the archive", error))?;
     let decoder = Limited::new(Proportionate::new(decoder, taken), limit, "uncompressed bytes");
     let mut hashing = HashingReader::new(decoder);
-    match drain(&mut hashing).map_err(|error| Error::io("uncompress", "the blob", error)) {
+    match drain(&mut hashing).map_err(|error| Error::io("decompress", "the blob", error)) {
         Ok(()) => Ok(Ok(hashing.finish())),
         Err(limit @ Error::LimitExceeded { .. }) => Err(limit),
         Err(other) => Ok(Err(other.to_string())),

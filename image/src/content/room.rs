@@ -23,8 +23,8 @@ impl Room {
     /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].
     pub(crate) fn take(&mut self, file: &File, path: &Path, bytes: u64) -> Result<()> {
         if self.0 < bytes {
-            let disk =
-                rustix::fs::fstatvfs(file).map_err(|error| Error::io("look at the disk of", path.display(), error))?;
+            let disk = rustix::fs::fstatvfs(file)
+                .map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
             let kept = kept(disk.f_blocks.saturating_mul(disk.f_frsize));
             if disk.f_bfree.saturating_mul(disk.f_frsize) < kept {
                 return Err(Error::DiskFull { path: path.to_owned(), kept: kept >> 20 });

@@ -105,7 +105,7 @@ fn ports(text: &str) -> Result<Vec<String>, Reason> {
     let (range, protocol) = own.split_once('/').unwrap_or((own, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
-        return Err(format!("{protocol:?} is not a protocol: tcp, udp and sctp are"));
+        return Err(format!("invalid protocol {protocol:?}: expected tcp, udp or sctp"));
     }
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let port = |digits: &str| digits.parse::<u16>().ok().filter(|&port| port > 0).ok_or_else(invalid);

@@ -20,7 +20,9 @@ impl Device {
                 None if field == "required" => device.required = true,
                 Some(("required", value @ ("true" | "false"))) => device.required = value == "true",
                 _ if !device.name.is_empty() => {
-                    return Err(format!("--device={text}: only required may follow the device's name, not {field:?}"));
+                    return Err(format!(
+                        "invalid --device={text}: only required may follow the device name, got {field:?}"
+                    ));
                 }
                 Some(("name", name)) => device.name = name.to_owned(),
                 _ => device.name = field.to_owned(),
@@ -29,7 +31,7 @@ impl Device {
         let (kind, name) = device.name.split_once('=').unwrap_or((&device.name, "*"));
         match kind.split_once('/') {
             Some((vendor, class)) if is_word(vendor) && is_word(class) && (name == "*" || is_word(name)) => Ok(device),
-            _ => Err(format!("--device={text} names no device: expected VENDOR/CLASS[=NAME|=*][,required]")),
+            _ => Err(format!("invalid --device={text}: expected VENDOR/CLASS[=NAME|=*][,required]")),
         }
     }
 }

@@ -13,7 +13,7 @@ const VALUES_LIMIT: usize = 1 << 20;
 
 /// Fails if `bytes` exceeds the size limit for variables.
 pub(super) fn check_size(bytes: usize) -> Result<(), Reason> {
-    if bytes > VALUES_LIMIT { Err(format!("variables come to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
+    if bytes > VALUES_LIMIT { Err(format!("variables expand to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
 }
 
 /// Returns the end of the first word in `text`, which is the first whitespace outside quotes.
@@ -33,7 +33,7 @@ pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
         }
     }
     match quote {
-        Some(open) => Err(format!("a {open} is not closed")),
+        Some(open) => Err(format!("quote {open} is not closed")),
         None => Ok(text.len()),
     }
 }
@@ -129,7 +129,7 @@ impl<'a> Expander<'a> {
             match c {
                 '"' if quotes => double_quoted = !double_quoted,
                 '\'' if quotes && !double_quoted => {
-                    let (literal, after) = rest.split_once('\'').ok_or("a ' is not closed")?;
+                    let (literal, after) = rest.split_once('\'').ok_or("quote ' is not closed")?;
                     out.push_str(literal);
                     rest = after;
                 }
@@ -143,7 +143,7 @@ impl<'a> Expander<'a> {
             }
         }
         if double_quoted {
-            return Err("a \" is not closed".to_owned());
+            return Err("quote \" is not closed".to_owned());
         }
         Ok(out)
     }
@@ -171,7 +171,7 @@ impl<'a> Expander<'a> {
 
     fn value<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
         if let Some(braced) = text.strip_prefix('{') {
-            let end = self.closing_brace(braced).ok_or("a ${ is not closed")?;
+            let end = self.closing_brace(braced).ok_or("missing closing brace: ${ is not closed")?;
             return Ok((self.braced(&braced[..end], depth)?, &braced[end + 1..]));
         }
         let end = name_length(text);
@@ -213,7 +213,7 @@ impl<'a> Expander<'a> {
         const OPERATORS: [&str; 12] = [":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
         let operator = OPERATORS.into_iter().find(|operator| modifier.starts_with(operator));
         let Some(operator) = operator else {
-            let known = "- + ? (with or without a colon before), # ## % %% / //";
+            let known = "- + ? (each with an optional leading colon), # ## % %% / //";
             return Err(format!("${{{text}}} has an unsupported modifier: {known} are supported"));
         };
         let word = &modifier[operator.len()..];

@@ -57,7 +57,8 @@ impl Dockerfile {
             file.take(Instruction { span, text, kind })?;
         }
         if file.stages.is_empty() {
-            let what = if file.arguments.is_empty() { "file with no instructions" } else { "no FROM" };
+            let what =
+                if file.arguments.is_empty() { "file with no instructions" } else { "no FROM instruction found" };
             return Err(ParseError::at(Span::line(1), what));
         }
         Ok(file)

@@ -33,7 +33,7 @@ impl ShellPattern {
 
     fn check(&self, value: &str, rounds: usize) -> Result<(), Reason> {
         let work = value.len().saturating_mul(self.0.len() + 1).saturating_mul(rounds);
-        if work > WORK_LIMIT { Err("its value is too long for a pattern".to_owned()) } else { Ok(()) }
+        if work > WORK_LIMIT { Err("the variable's value is too long for pattern matching".to_owned()) } else { Ok(()) }
     }
 
     /// Returns the lengths of all prefixes of `chars` that match the pattern, computed in one pass.

@@ -302,7 +302,9 @@ fn mounted(field: &str) -> Option<String> {
 
 fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<SourceOf, String> {
     if from.contains('$') {
-        return Err(format!("variables are not expanded in --from={from}: name a stage whose FROM has the variable"));
+        return Err(format!(
+            "variables are not expanded in --from={from}: define a stage that uses the variable in its FROM, and refer to that stage"
+        ));
     }
     if let Some(context) = options.context(from) {
         return Ok(SourceOf::Context(context));

@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
         ("NONE", _) => return Err("HEALTHCHECK NONE takes no arguments and no flags".to_owned()),
         ("CMD", true) => return Err("missing command after HEALTHCHECK CMD".to_owned()),
         ("CMD", false) => check.test = test(command),
-        (other, _) => return Err(format!("unknown type {other:?} of HEALTHCHECK: CMD and NONE are known")),
+        (other, _) => return Err(format!("unknown type {other:?} in HEALTHCHECK: expected CMD or NONE")),
     }
     Ok(check)
 }
@@ -45,7 +45,7 @@ fn apply_flag(check: &mut Healthcheck, name: &str, value: &str) -> Result<(), Re
             let retries = value.parse::<u32>();
             check.retries = retries.map_err(|_| format!("--retries must be a number, not {value:?}"))?.into();
         }
-        _ => return Err(format!("unknown flag --{name} of HEALTHCHECK")),
+        _ => return Err(format!("unknown flag --{name} for HEALTHCHECK")),
     }
     Ok(())
 }

@@ -172,7 +172,7 @@ fn spread(pattern: &str) -> Result<Vec<String>, Reason> {
         }
         found.extend(further);
         if found.len() > SPREAD_LIMIT {
-            return Err("it has too many ** within names".to_owned());
+            return Err("the pattern has too many ** inside path components".to_owned());
         }
         rest = after.strip_prefix('/').unwrap_or(after);
     }

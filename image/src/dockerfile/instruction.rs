@@ -243,7 +243,7 @@ impl Flags<'_> {
         };
         match self.flags.first() {
             None => Ok(()),
-            Some((flag, _)) => Err(format!("unknown flag: --{flag} of {}{}", self.name, hint(flag, known))),
+            Some((flag, _)) => Err(format!("unknown flag: --{flag} for {}{}", self.name, hint(flag, known))),
         }
     }
 }
@@ -260,7 +260,7 @@ fn from(flags: &mut Flags<'_>, rest: &str) -> Result<Kind, Reason> {
             && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b));
         if !valid {
             return Err(format!(
-                "invalid name for build stage: {name:?}: it must begin with a letter, and - _ . and digits may follow"
+                "invalid name for build stage: {name:?}: it must start with a letter and contain only letters, digits, '-', '_' and '.'"
             ));
         }
     }
@@ -289,11 +289,11 @@ fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) 
     }
     let network = flags.one("network")?;
     if let Some(other) = network.as_deref().filter(|network| !["default", "none", "host"].contains(network)) {
-        return Err(format!("invalid network mode {other:?}: default, none or host"));
+        return Err(format!("invalid network mode {other:?}: expected default, none or host"));
     }
     let security = flags.one("security")?;
     if let Some(other) = security.as_deref().filter(|mode| !["sandbox", "insecure"].contains(mode)) {
-        return Err(format!("security {other:?} is not valid: sandbox or insecure"));
+        return Err(format!("security {other:?} is not valid: expected sandbox or insecure"));
     }
     let devices = flags.all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
     let command = if heredocs.is_empty() { command(rest) } else { Command::Shell(rest.to_owned()) };

@@ -208,7 +208,7 @@ fn fill(mut heredoc: Heredoc, raw: &[&str], mut at: usize, start: usize) -> Resu
         heredoc.content.push_str(line);
         heredoc.content.push('\n');
     }
-    let message = format!("unterminated heredoc: no line says {:?}", heredoc.name);
+    let message = format!("unterminated heredoc: missing closing delimiter {:?}", heredoc.name);
     Err(ParseError::at(Span { first: start + 1, last: at }, message))
 }
 

@@ -103,7 +103,7 @@ fn change(config: &mut RunConfig, text: &str) -> Result<(), Reason> {
     }
     let name = lines::command(text).0.to_ascii_uppercase();
     if !CHANGES.split([',', ' ']).any(|known| known == name) {
-        return Err(format!("{name} is not a valid change command: only {CHANGES} are"));
+        return Err(format!("{name} is not a valid change command: only {CHANGES} are supported"));
     }
     let kind = instruction::parse(text, Vec::new(), '\\')?;
     let before = config.clone();

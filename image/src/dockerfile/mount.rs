@@ -114,7 +114,7 @@ impl Given {
         let flag = |value: Option<&str>| match value {
             None | Some("true" | "1") => Ok(true),
             Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("invalid value {other:?} of {key} in --mount: true or false")),
+            Some(other) => Err(format!("invalid value {other:?} for {key} in --mount: expected true or false")),
         };
         match key {
             "ro" | "readonly" => self.writable = Some(!flag(value.as_deref())?),
@@ -133,7 +133,7 @@ impl Given {
 
     fn set_value(&mut self, key: &str, value: String) -> Result<(), Reason> {
         let number = |radix: u32| {
-            u32::from_str_radix(&value, radix).map_err(|_| format!("invalid value {value:?} of {key} in --mount"))
+            u32::from_str_radix(&value, radix).map_err(|_| format!("invalid value {value:?} for {key} in --mount"))
         };
         match key {
             "type" => self.kind = value.to_ascii_lowercase(),
@@ -142,7 +142,7 @@ impl Given {
             "target" | "dst" | "destination" => self.target = Some(value),
             "id" => self.id = Some(value),
             "env" if !is_variable(&value) => {
-                return Err(format!("{value:?} is no name of a variable, as env in --mount needs"));
+                return Err(format!("invalid value {value:?} for env in --mount: expected a variable name"));
             }
             "env" => self.env = Some(value),
             "mode" => self.mode = Some(number(8)?),
@@ -154,7 +154,9 @@ impl Given {
                     "shared" => Sharing::Shared,
                     "locked" => Sharing::Locked,
                     "private" => Sharing::Private,
-                    other => return Err(format!("unsupported sharing value {other:?}: shared, locked or private")),
+                    other => {
+                        return Err(format!("unsupported sharing value {other:?}: expected shared, locked or private"));
+                    }
                 });
             }
             _ => {}
@@ -227,7 +229,7 @@ impl Given {
             }
         };
         match stray {
-            Some(key) => Err(format!("--mount=type={} has no {key}", self.kind)),
+            Some(key) => Err(format!("--mount=type={} does not support {key}", self.kind)),
             None => Ok(Mount { kind, target: self.target }),
         }
     }
@@ -235,7 +237,7 @@ impl Given {
 
 /// Parses a size in bytes, with Docker's unit suffixes.
 fn size(text: &str) -> Result<u64, Reason> {
-    let invalid = || format!("invalid size {text:?} in --mount: a number of bytes such as 64m");
+    let invalid = || format!("invalid size {text:?} in --mount: expected a size such as 64m");
     let lower = text.to_ascii_lowercase();
     let digits = lower.bytes().take_while(u8::is_ascii_digit).count();
     let number: u64 = lower[..digits].parse().map_err(|_| invalid())?;

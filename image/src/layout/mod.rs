@@ -48,7 +48,7 @@ pub struct Layout {
 impl Drop for Layout {
     fn drop(&mut self) {
         if let Some(Err(error)) = self.passing.as_deref().map(remove_tree) {
-            tracing::warn!(%error, "a directory stays behind");
+            tracing::warn!(%error, "failed to remove temporary directory");
         }
     }
 }
@@ -133,9 +133,9 @@ impl Layout {
         }
         let mut names: Vec<&str> = images.iter().filter_map(shown).collect();
         names.dedup();
-        let names = if names.is_empty() { "none has a name".to_owned() } else { names.join(", ") };
-        let what =
-            label.map_or_else(|| "name one".to_owned(), |label| format!("{:?} is not one of them", label.text()));
+        let names = if names.is_empty() { "all are unnamed".to_owned() } else { names.join(", ") };
+        let what = label
+            .map_or_else(|| "specify one by name".to_owned(), |label| format!("{:?} is not one of them", label.text()));
         Err(Error::document(self.dir.display(), format!("it has {} images, {what}: {names}", images.len())))
     }
 
@@ -160,7 +160,8 @@ impl Layout {
             Error::NoSuchBlob(digest) => {
                 let platform =
                     descriptor.platform.as_ref().map(|platform| format!(" for {platform}")).unwrap_or_default();
-                let reason = format!("{digest}{platform} is not there: copy what is, with --platform");
+                let reason =
+                    format!("{digest}{platform} is missing: use --platform to copy a platform that is present");
                 Error::document(self.dir.display(), reason)
             }
             error => error,

@@ -36,7 +36,7 @@ fn images_are_named_found_and_archived() {
     drop(layout);
     let layout = Layout::open(&dir.path().join("layout")).unwrap();
     assert_eq!((found(&layout, word("1")).unwrap(), found(&layout, word("2")).unwrap()), (first.digest, third.digest));
-    assert_eq!(fs::read_dir(dir.path().join("layout")).unwrap().count(), 3, "nothing else is left");
+    assert_eq!(fs::read_dir(dir.path().join("layout")).unwrap().count(), 3, "no temporary files should remain");
 
     // Both archive formats are detected: an OCI layout, and Docker's legacy format without manifests.
     let one = Layout::passing(dir.path()).unwrap();
@@ -66,7 +66,7 @@ fn archives_that_are_none_or_lack_something_leave_nothing() {
     drop(passing);
     let read = Layout::of_archive(archive.as_slice(), dir.path()).unwrap();
     let error = read.document(&read.find(None).unwrap()).unwrap_err().to_string();
-    assert!(error.contains("is not there"), "{error}");
+    assert!(error.contains("is missing"), "{error}");
     drop(read);
     let neither = without(&archive, "oci-layout");
     for bad in [&archive[..700], b"no archive".as_slice(), neither.as_slice()] {

@@ -133,7 +133,7 @@ impl Manifest {
     pub fn check_config(&self, what: &str, config: &ImageConfig) -> Result<()> {
         let (own, other) = (self.layers.len(), config.rootfs.diff_ids.len());
         if own != other {
-            return Err(Error::document(what, format!("its config has {other} layers, its manifest {own}")));
+            return Err(Error::document(what, format!("its config has {other} layers, but its manifest has {own}")));
         }
         config.check_limits(what)
     }

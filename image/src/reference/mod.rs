@@ -125,7 +125,7 @@ fn parse(text: &str) -> Result<Reference, &'static str> {
         return Err("it is empty");
     }
     if text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
-        return Err("64 hex digits are an image id, not a name");
+        return Err("a 64-digit hexadecimal string is an image ID and cannot be used as a name");
     }
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (rest, Some(parse_digest(digest)?)),
@@ -135,26 +135,28 @@ fn parse(text: &str) -> Result<Reference, &'static str> {
     if let Some(tag) = tag
         && !grammar::is_tag(tag)
     {
-        return Err("a tag has 1 to 128 letters, digits, '_', '.' or '-', and doesn't begin with '.' or '-'");
+        return Err("a tag must have 1 to 128 letters, digits, '_', '.' or '-', and must not start with '.' or '-'");
     }
     let (domain, path) = split_domain(name);
     if !grammar::is_domain(&domain) {
         return Err("the registry is not a valid host[:port]");
     }
     if path.len() > PATH_LIMIT {
-        return Err("a repository name has at most 255 characters");
+        return Err("repository name must not be more than 255 characters");
     }
     if path.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err("repository name must be lowercase");
     }
     if !grammar::is_path(&path) {
-        return Err("a repository name is lower-case letters and digits, separated by '.', '_', '__', '-' or '/'");
+        return Err(
+            "repository name must consist of lower-case letters and digits, separated by '.', '_', '__', '-' or '/'",
+        );
     }
     Ok(Reference { domain, path, tag: tag.map(str::to_owned), digest })
 }
 
 fn parse_digest(text: &str) -> Result<Digest, &'static str> {
-    text.parse().map_err(|_| "the digest is not sha256:<64 lower-case hex digits>, the only kind supported")
+    text.parse().map_err(|_| "the digest must be sha256:<64 lower-case hex digits>; other algorithms are not supported")
 }
 
 /// Returns whether `text` is a valid repository path within a registry.

@@ -117,7 +117,7 @@ impl Registries {
     ) -> Result<Descriptor> {
         let name = reference.clone().with_default_tag();
         let Some(tag) = name.tag().filter(|_| name.digest().is_none()) else {
-            return Err(Error::Setting { text: name.familiar(), reason: "cannot push to a digest: name a tag" });
+            return Err(Error::Setting { text: name.familiar(), reason: "cannot push to a digest: specify a tag" });
         };
         let repository = self.registry(reference, credentials)?;
         let push = async {
@@ -155,7 +155,7 @@ impl Registries {
                 let index: ArtifactIndex = parse_json(&what, &document.bytes)?;
                 let found = index.manifests.iter().find(|entry| entry.artifact_type.as_deref() == Some(wanted));
                 let Some(found) = found else {
-                    let reason = format!("it is an index that has no {wanted}");
+                    let reason = format!("the index has no artifact of type {wanted}");
                     return Err(crate::Error::InvalidDocument { what, reason }.into());
                 };
                 document = repository.manifest(&found.digest.to_string()).await?;
@@ -163,7 +163,8 @@ impl Registries {
             let manifest: ArtifactManifest = parse_json(&what, &document.bytes)?;
             let bytes = manifest.layers.iter().map(|layer| layer.size).fold(0, u64::saturating_add);
             if manifest.layers.len() > PARTS_MAX || bytes > BYTES_MAX {
-                let reason = format!("it has more than {PARTS_MAX} documents, or more than {} MiB", BYTES_MAX >> 20);
+                let reason =
+                    format!("the artifact has more than {PARTS_MAX} files or is larger than {} MiB", BYTES_MAX >> 20);
                 return Err(crate::Error::InvalidDocument { what, reason }.into());
             }
             Ok((document.descriptor.digest, manifest))

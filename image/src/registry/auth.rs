@@ -94,7 +94,7 @@ impl Auth {
                 let ends = Instant::now().checked_add(life.saturating_sub(TOKEN_MARGIN));
                 let protocol = || Error::Protocol {
                     host: origin::authority(url),
-                    reason: "its token server gives no token".into(),
+                    reason: "the token server returned no token".into(),
                 };
                 let text = token.token.or(token.access_token).filter(|text| !text.is_empty()).ok_or_else(protocol)?;
                 (Entry { header: format!("Bearer {text}"), identity: token.refresh_token }, ends)
@@ -164,7 +164,10 @@ impl Auth {
             return Err(http.unexpected("GET", &realm, response).await);
         }
         let bytes = http.read(&realm, response.into_body(), ANSWER_MAX, "the token").await?;
-        let invalid = |_| Error::Protocol { host: origin::authority(&realm), reason: "its token is no JSON".into() };
+        let invalid = |_| Error::Protocol {
+            host: origin::authority(&realm),
+            reason: "the token response is not valid JSON".into(),
+        };
         serde_json::from_slice(&bytes).map_err(invalid)
     }
 }

@@ -53,7 +53,7 @@ impl Choice<'_> {
             )?;
             document = fetched;
         }
-        let reason = format!("indexes nest more than {NESTING_LIMIT} deep");
+        let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
         Err(crate::Error::InvalidDocument { what: name.familiar(), reason }.into())
     }
 
@@ -61,7 +61,7 @@ impl Choice<'_> {
         let what = name.familiar();
         let manifest = Manifest::parse(&what, &document.bytes)?;
         if !manifest.is_image() {
-            let reason = format!("it is no image: its config is {:?}", manifest.config.media_type);
+            let reason = format!("it is not an image: its config has media type {:?}", manifest.config.media_type);
             return Err(crate::Error::InvalidDocument { what, reason }.into());
         }
         let known = self.store.document(&manifest.config.digest);
@@ -135,7 +135,7 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
     if let Some(own) = typed.media_type {
         // If the document contradicts its Content-Type, two clients could interpret it differently.
         if (served.is_manifest() || served.is_index()) && own != served.media_type {
-            let reason = format!("it is served as {:?} and calls itself {own:?}", served.media_type);
+            let reason = format!("it is served as {:?} but declares the media type {own:?}", served.media_type);
             return Err(crate::Error::InvalidDocument { what: what.to_owned(), reason }.into());
         }
         return Ok(own);

@@ -171,7 +171,7 @@ impl Repository {
             None => (Method::DELETE, "DELETE", REMOVING),
         };
         let call = Call::new(method, url.clone(), false).header(CONTENT_LENGTH, "0");
-        let silent = |_| Error::Broken { host: self.host(), what: "the answer".into(), reason: silence(patience) };
+        let silent = |_| Error::Broken { host: self.host(), what: "the response".into(), reason: silence(patience) };
         let response = tokio::time::timeout(patience, self.http.send(&call, empty())).await.map_err(silent)??;
         match response.status() {
             StatusCode::CREATED | StatusCode::ACCEPTED => Ok(()),
@@ -187,8 +187,8 @@ impl Repository {
         if response.status() != StatusCode::OK {
             return Err(self.http.unexpected("GET", &url, response).await);
         }
-        let bytes = self.http.read(&url, response.into_body(), ANSWER_MAX * 16, "the list of names").await?;
-        let flaw = |_| Error::Protocol { host: self.host(), reason: "its list of names is none".to_owned() };
+        let bytes = self.http.read(&url, response.into_body(), ANSWER_MAX * 16, "the list of tags").await?;
+        let flaw = |_| Error::Protocol { host: self.host(), reason: "the list of tags is malformed".to_owned() };
         serde_json::from_slice(&bytes).map_err(flaw)
     }
 
@@ -205,8 +205,10 @@ impl Repository {
             StatusCode::NOT_FOUND => Ok(None),
             StatusCode::OK => {
                 let digest = said(&DIGEST).and_then(|digest| digest.parse().ok());
-                let digest = digest
-                    .ok_or_else(|| Error::Protocol { host: self.host(), reason: "it tells no digest".to_owned() })?;
+                let digest = digest.ok_or_else(|| Error::Protocol {
+                    host: self.host(),
+                    reason: "the response has no digest".to_owned(),
+                })?;
                 let named_at = said(&NAMED_AT).and_then(|at| at.parse().ok()).unwrap_or_default();
                 Ok(Some(Known { digest, pulled: said(&PULLED).is_some(), named_at }))
             }
@@ -270,7 +272,7 @@ impl Repository {
                 if let Ok(expected) = expected.parse::<Digest>()
                     && expected != digest
                 {
-                    let what = format!("manifest {name} of {}", self.host());
+                    let what = format!("manifest {name} from {}", self.host());
                     return Err(crate::Error::DigestMismatch { what, expected, actual: digest }.into());
                 }
             }
@@ -295,7 +297,7 @@ impl Repository {
             }
             let bytes = self.http.read(&url, response.into_body(), descriptor.size, "the blob").await?;
             let (digest, size) = (Digest::of(&bytes), bytes.len() as u64);
-            let what = format!("blob {} of {}", descriptor.digest, self.host());
+            let what = format!("blob {} from {}", descriptor.digest, self.host());
             crate::content::verify(&what, &descriptor.digest, descriptor.size, &digest, size)?;
             Ok(bytes)
         })
@@ -342,8 +344,8 @@ impl Repository {
                 }
                 let next = text(response.headers(), &LINK);
                 let bytes = self.http.read(&url, response.into_body(), ANSWER_MAX * 8, &format!("the {what}")).await?;
-                let page =
-                    serde_json::from_slice::<Page>(&bytes).map_err(|_| flaw(format!("its {what} is no JSON")))?;
+                let page = serde_json::from_slice::<Page>(&bytes)
+                    .map_err(|_| flaw(format!("the {what} is not valid JSON")))?;
                 Ok((page, next))
             })
             .await?;
@@ -351,10 +353,10 @@ impl Repository {
             names.extend(page.tags.unwrap_or_default());
             let Some(next) = next.as_deref().and_then(next_page) else { return Ok(names) };
             if names.len() == before || names.len() > NAMES_MAX {
-                return Err(flaw(format!("its {what} has no end")));
+                return Err(flaw(format!("the pagination of the {what} does not end")));
             }
             let next = origin::redirect(&url, next, self.endpoint.insecure).ok().filter(|next| next.same_origin);
-            url = next.ok_or_else(|| flaw(format!("its {what} goes on elsewhere")))?.url;
+            url = next.ok_or_else(|| flaw(format!("the next page of the {what} is on another host")))?.url;
         }
     }
 
@@ -394,7 +396,7 @@ impl Repository {
     fn location(&self, url: &Url, headers: &HeaderMap) -> Result<Url> {
         let location = text(headers, &LOCATION).ok_or_else(|| Error::Protocol {
             host: self.host(),
-            reason: "it begins an upload without a Location".into(),
+            reason: "the upload response has no Location header".into(),
         })?;
         let next = origin::redirect(url, &location, self.endpoint.insecure);
         Ok(next.map_err(|reason| Error::Redirect { url: origin::shown(url), reason })?.url)
@@ -509,7 +511,8 @@ pub async fn login(http: &Http, endpoint: &Endpoint, credentials: Credentials) -
         }
         entry => entry?,
     };
-    let entry = entry.ok_or_else(|| refused("it asks for an authentication that is not known here".to_owned()))?;
+    let entry =
+        entry.ok_or_else(|| refused("the registry requires an unsupported authentication scheme".to_owned()))?;
     call.authorization = Some(entry.header);
     let response = persist(|| http.get(&call)).await?;
     match response.status() {
@@ -559,8 +562,8 @@ mod tests {
         let is_refused = |error| matches!(error, Some(Error::Redirect { reason: PRIVATE, .. }));
         let realm = "Bearer realm=\"https://169.254.169.254/token\"".parse().unwrap();
         let headers = HeaderMap::from_iter([(WWW_AUTHENTICATE, realm)]);
-        assert!(is_refused(repository.auth.answer(&client, &base, &headers, "").await.err()), "for a token");
+        assert!(is_refused(repository.auth.answer(&client, &base, &headers, "").await.err()), "token realm");
         let (place, blob) = (Url::parse("https://10.0.0.1/upload").unwrap(), Descriptor::new("", Digest::of(b""), 0));
-        assert!(is_refused(repository.put_blob(&place, &blob, 0, empty()).await.err()), "with an upload");
+        assert!(is_refused(repository.put_blob(&place, &blob, 0, empty()).await.err()), "upload location");
     }
 }

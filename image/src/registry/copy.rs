@@ -189,7 +189,7 @@ impl Registries {
 }
 
 fn tag(name: &Reference) -> Result<&str> {
-    let reason = "cannot push to a digest: name a tag";
+    let reason = "cannot push to a digest: specify a tag";
     name.tag().filter(|_| name.digest().is_none()).ok_or_else(|| Error::Setting { text: name.familiar(), reason })
 }
 
@@ -250,7 +250,7 @@ impl Side {
             document = self.manifest(index.pick(what, platform)?).await?;
             document.descriptor.media_type = media_type(what, &document)?;
         }
-        let reason = format!("indexes nest more than {NESTING_LIMIT} deep");
+        let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
         Err(crate::Error::InvalidDocument { what: what.to_owned(), reason }.into())
     }
 
@@ -277,14 +277,14 @@ impl Copy {
     async fn tree(&mut self, document: Document, name: &str, depth: usize) -> Result<()> {
         let what = format!("manifest {}", document.descriptor.digest);
         if depth > NESTING_LIMIT {
-            let reason = format!("indexes nest more than {NESTING_LIMIT} deep");
+            let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
             return Err(crate::Error::InvalidDocument { what, reason }.into());
         }
         let holds: Holds = parse_json(&what, &document.bytes)?;
         if let Some((store, leases)) = &mut self.leases {
             let (store, blobs) = (Arc::clone(store), holds.blobs().map(|blob| blob.digest));
             let digests: Vec<Digest> = blobs.chain([document.descriptor.digest]).collect();
-            leases.push(blocking("leasing", move || Ok(store.lease(digests))).await?);
+            leases.push(blocking("acquiring a lease", move || Ok(store.lease(digests))).await?);
         }
         for blob in holds.blobs() {
             if self.done.insert(blob.digest) {

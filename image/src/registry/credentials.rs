@@ -79,7 +79,7 @@ impl DockerConfig {
         }
         match serde_json::from_slice(bytes) {
             Ok(Value::Object(document)) => Ok(DockerConfig { document }),
-            Ok(_) => Err(invalid("it is no JSON object".to_owned())),
+            Ok(_) => Err(invalid("expected a JSON object".to_owned())),
             Err(error) => Err(invalid(error.to_string())),
         }
     }
@@ -181,12 +181,13 @@ fn credentials(entry: &Value) -> Option<Credentials> {
 
 /// Parses the output of a credential helper's `get` command.
 pub fn parse_helper(output: &[u8]) -> Result<Credentials, String> {
-    let document: Value = serde_json::from_slice(output).map_err(|error| format!("it prints no JSON: {error}"))?;
+    let document: Value =
+        serde_json::from_slice(output).map_err(|error| format!("its output is not valid JSON: {error}"))?;
     let text = |key: &str| document.get(key).and_then(Value::as_str).map(str::to_owned);
     match (text("Username"), text("Secret")) {
         (Some(username), Some(secret)) if username == TOKEN_USER => Ok(Credentials::IdentityToken(secret)),
         (Some(username), Some(password)) => Ok(Credentials::Password { username, password }),
-        _ => Err("it prints no Username and Secret".to_owned()),
+        _ => Err("its output is missing Username or Secret".to_owned()),
     }
 }
 

@@ -62,7 +62,7 @@ impl Registries {
 
 /// Writes a response body to `file`, replacing its contents.
 async fn keep(http: &Http, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
-    let failed = |error| crate::Error::io("keep", shown(url), error);
+    let failed = |error| crate::Error::io("store", shown(url), error);
     file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
     let mut to = Spool::new(file);
     let (mut body, mut size, limit) = (response.into_body(), 0, Limits::default().bytes);
@@ -82,7 +82,7 @@ async fn open(http: &Http, url: &Url) -> Result<Response<Incoming>> {
         StatusCode::OK => Ok(response),
         // Any success status other than 200 means that the response lacks the complete file.
         status if status.is_success() => {
-            Err(Error::Protocol { host: authority(url), reason: format!("it answers with {status}") })
+            Err(Error::Protocol { host: authority(url), reason: format!("unexpected status {status}") })
         }
         _ => Err(http.unexpected("GET", url, response).await),
     }

@@ -17,11 +17,13 @@ pub enum Error {
     Image(#[from] crate::Error),
     #[error("pull access denied for {name}, repository does not exist or may require 'orca login': {message}")]
     PullDenied { name: String, message: String },
-    #[error("push access denied for {name}: {message}; 'orca login' with an account that may push there")]
+    #[error("push access denied for {name}: {message}; run 'orca login' with an account that has push access")]
     PushDenied { name: String, message: String },
     #[error("manifest for {reference} not found: {message}")]
     ManifestUnknown { reference: String, message: String },
-    #[error("{host} gives nothing of {image} for now (429: {message}){wait}; 'orca login', or a mirror, may get more")]
+    #[error(
+        "{host} is rate-limiting requests for {image} (429: {message}){wait}; run 'orca login' or use a mirror to get a higher limit"
+    )]
     Busy { host: String, image: String, message: String, wait: String },
     #[error("cannot pull {image}: {error}")]
     Pull { image: String, error: Box<Error> },
@@ -32,18 +34,18 @@ pub enum Error {
     #[error("cannot reach {host}: {reason}")]
     Connect { host: String, reason: String },
     #[error(
-        "{host} is not trusted: {reason}; put its CA into /etc/orca/certs.d/{host}/ca.crt, or name it with the daemon's --insecure-registry"
+        "the certificate of {host} is not trusted: {reason}; add its CA to /etc/orca/certs.d/{host}/ca.crt, or add the host to the daemon's --insecure-registry"
     )]
     Certificate { host: String, reason: String },
     #[error(
-        "{host} answers without TLS (server gave HTTP response to HTTPS client); name it with the daemon's --insecure-registry if that is wanted"
+        "{host} does not use TLS (server gave HTTP response to HTTPS client); to allow this, add it to the daemon's --insecure-registry"
     )]
     Plain { host: String },
-    #[error("{what} from {host} broke off: {reason}")]
+    #[error("{what} from {host} was interrupted: {reason}")]
     Broken { host: String, what: String, reason: String },
-    #[error("{host} does not keep to the protocol of registries: {reason}")]
+    #[error("invalid response from {host}: {reason}")]
     Protocol { host: String, reason: String },
-    #[error("the node at {host} sends too slowly")]
+    #[error("the transfer from the node at {host} is too slow")]
     Slow { host: String },
     #[error("redirect of {url} refused: {reason}")]
     Redirect { url: String, reason: &'static str },
@@ -64,10 +66,10 @@ pub enum Error {
     #[error("An image does not exist locally with the tag: {0}")]
     NotHere(String),
     #[error(
-        "no such image: {image}: none of the {nodes} other nodes has it, and its registry could not be asked for it: {reason}"
+        "no such image: {image}: none of the {nodes} other nodes has it, and pulling it from its registry failed: {reason}"
     )]
     Nowhere { image: String, nodes: usize, reason: String },
-    #[error("a worker thread ended in the middle of {0}")]
+    #[error("internal error while {0}")]
     Thread(&'static str),
 }
 
@@ -100,7 +102,7 @@ impl Error {
     /// Converts a connection failure during a download into a retryable error, since the server was reachable before.
     pub(super) fn in_the_middle(self) -> Error {
         match self {
-            Error::Connect { host, reason } => Error::Broken { host, what: "a layer".to_owned(), reason },
+            Error::Connect { host, reason } => Error::Broken { host, what: "a layer download".to_owned(), reason },
             other => other,
         }
     }
@@ -130,7 +132,7 @@ impl Error {
                 host: Url::parse(&url).map_or(url, |url| authority(&url)),
                 image: reference.familiar(),
                 message: or(message, "too many requests"),
-                wait: retry_after.map(|wait| format!("; ask again in {} s", wait.as_secs())).unwrap_or_default(),
+                wait: retry_after.map(|wait| format!("; retry in {} s", wait.as_secs())).unwrap_or_default(),
             },
             error @ (Error::Status { .. }
             | Error::Connect { .. }

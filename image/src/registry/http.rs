@@ -38,8 +38,7 @@ const REDIRECTS: usize = 8;
 pub const ANSWER_MAX: u64 = 1 << 20;
 
 /// The error message for a redirect from a public server to a private address.
-pub const PRIVATE: &str = "it leads to a private address, which a server of the public network must not make this machine ask; \
-                           a registry whose layers are there must be in your network itself";
+pub const PRIVATE: &str = "a public server may not redirect to a private address; a registry that stores layers on a private network must itself have a private address";
 
 /// The HTTP client for one pull, push or login. It reuses connections between requests.
 pub struct Http {
@@ -98,11 +97,13 @@ impl Call {
         }
         if let Some(authorization) = &self.authorization {
             let mut value = http::HeaderValue::from_str(authorization)
-                .map_err(|_| Error::Setting { text: "credentials".into(), reason: "they hold a control character" })?;
+                .map_err(|_| Error::Setting { text: "credentials".into(), reason: "contain a control character" })?;
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
-        request.body(body).map_err(|_| Error::Setting { text: shown(&self.url), reason: "it makes no request" })
+        request
+            .body(body)
+            .map_err(|_| Error::Setting { text: shown(&self.url), reason: "cannot build an HTTP request for this URL" })
     }
 }
 
@@ -183,7 +184,7 @@ impl Http {
             }
             call.url = next.url;
         }
-        Err(Error::Redirect { url: shown(&call.url), reason: "there are too many" })
+        Err(Error::Redirect { url: shown(&call.url), reason: "too many redirects" })
     }
 
     /// Checks a URL `to` that the server `from` supplied in a redirect, token realm or upload location. A public server
@@ -223,7 +224,7 @@ impl Http {
         let patience = self.settings.patience.max(CONNECT);
         let work = tokio::time::timeout(patience, Box::pin(work));
         self.metered(&call.url, work, |_| 0).await?.unwrap_or_else(|_| {
-            let (host, what) = (authority(&call.url), format!("the answer to {} {}", call.method, call.url.path()));
+            let (host, what) = (authority(&call.url), format!("the response to {} {}", call.method, call.url.path()));
             Err(Error::Broken { host, what, reason: silence(patience) })
         })
     }
@@ -269,7 +270,7 @@ impl Http {
 
     /// Returns the next chunk of a body, or `None` at its end. Fails if no data arrives within the timeout.
     pub async fn chunk(&self, url: &Url, body: &mut Incoming) -> Result<Option<Bytes>> {
-        let broken = |reason: String| Error::Broken { host: authority(url), what: "the answer".to_owned(), reason };
+        let broken = |reason: String| Error::Broken { host: authority(url), what: "the response".to_owned(), reason };
         loop {
             let next = tokio::time::timeout(self.settings.patience, body.frame());
             let bytes = |next: &Result<Option<hyper::Result<Frame<Bytes>>>, _>| match next {
@@ -312,7 +313,7 @@ impl Http {
         }
         let retry_after = retry_after(response.headers());
         // Report the status even if the error body cannot be read.
-        let body = self.read(url, response.into_body(), ANSWER_MAX, "the explanation").await.unwrap_or_default();
+        let body = self.read(url, response.into_body(), ANSWER_MAX, "the error response").await.unwrap_or_default();
         Error::Status { method, url: shown(url), status, message: problem::message(&body), retry_after }
     }
 }
@@ -323,7 +324,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 pub fn silence(patience: Duration) -> String {
-    format!("nothing came for {} s", patience.as_secs_f64())
+    format!("no data received for {} s", patience.as_secs_f64())
 }
 
 /// Classifies a failed request as an untrusted certificate, missing TLS, a connection failure or an interrupted
@@ -334,7 +335,7 @@ fn failure(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
         Some(rustls::Error::InvalidCertificate(reason)) => Error::Certificate { host, reason: format!("{reason}") },
         Some(rustls::Error::InvalidMessage(_)) => Error::Plain { host },
         _ if error.is_connect() => Error::Connect { host, reason: reasons(error) },
-        _ => Error::Broken { host, what: format!("the answer to {}", url.path()), reason: reasons(error) },
+        _ => Error::Broken { host, what: format!("the response to {}", url.path()), reason: reasons(error) },
     }
 }
 

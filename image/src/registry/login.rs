@@ -159,7 +159,7 @@ fn name(program: &str) -> String {
 fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Helper { program: name(program), reason };
     if program.contains('/') {
-        return Err(failed("the name of a helper has no slash".to_owned()));
+        return Err(failed("a helper name must not contain a slash".to_owned()));
     }
     let mut child = Command::new(name(program))
         .arg(verb)
@@ -167,7 +167,7 @@ fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
         .spawn()
-        .map_err(|error| failed(format!("it cannot be run: {error}")))?;
+        .map_err(|error| failed(format!("failed to start: {error}")))?;
     if let Some(mut stdin) = child.stdin.take() {
         // If the helper does not read its input, its exit status reports the failure.
         let _ = stdin.write_all(input.as_bytes());
@@ -181,7 +181,7 @@ fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
         return Ok(output);
     }
     let said = super::problem::message(&output);
-    Err(failed(if said.is_empty() { format!("it ended with {status}") } else { said }))
+    Err(failed(if said.is_empty() { format!("failed with {status}") } else { said }))
 }
 
 #[cfg(test)]

@@ -79,13 +79,15 @@ impl Registries {
         };
         let mut url = super::origin::join(&base, "v1/search")?;
         url.query_pairs_mut().append_pair("q", term).append_pair("n", &limit.to_string());
-        let invalid =
-            |_| Error::Protocol { host: authority(&base), reason: "its answer is no list of repositories".into() };
+        let invalid = |_| Error::Protocol {
+            host: authority(&base),
+            reason: "the search response is not a list of repositories".into(),
+        };
         if let Some(bytes) = self.read(&url).await? {
             return Ok(serde_json::from_slice::<Results>(&bytes).map_err(invalid)?.results);
         }
         let Some(all) = repository.catalog().await? else {
-            let reason = "it has no search, and gives no list of its repositories".to_owned();
+            let reason = "the registry supports neither search nor listing its repositories".to_owned();
             return Err(Error::Protocol { host: authority(&base), reason });
         };
         let found = all.into_iter().filter(|name| name.contains(term)).take(limit);
@@ -101,7 +103,7 @@ impl Registries {
             let response = http.get(&call).await?;
             match response.status() {
                 StatusCode::OK => http
-                    .read(url, response.into_body(), ANSWER_MAX, &format!("the answer of {}", shown(url)))
+                    .read(url, response.into_body(), ANSWER_MAX, &format!("the response from {}", shown(url)))
                     .await
                     .map(Some),
                 // Registries without a search API respond with various 4xx statuses.

@@ -159,7 +159,7 @@ impl Registries {
         let http = http::Http::new(Arc::clone(&self.settings));
         let endpoint = origin::endpoints(domain, &[], &self.settings.insecure)?.pop();
         let endpoint =
-            endpoint.ok_or(Error::Setting { text: domain.to_owned(), reason: "it is no host of a registry" })?;
+            endpoint.ok_or(Error::Setting { text: domain.to_owned(), reason: "not a valid registry host" })?;
         client::login(&http, &endpoint, credentials).await
     }
 
@@ -176,7 +176,7 @@ impl Registries {
                     return Ok(Resolved { digest: found.descriptor.digest, image, platforms });
                 }
                 Err(error) if repository.is_mirror() => {
-                    tracing::warn!(mirror = repository.host(), image = %name, %error, "a mirror is passed over");
+                    tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
                 }
                 Err(error) => return Err(error.of_pull(&name)),
             }

@@ -75,9 +75,9 @@ impl Insecure {
 /// Returns [`Error::Setting`] unless it is an HTTP or HTTPS URL without credentials, query or fragment.
 pub fn mirror(text: &str) -> Result<Url> {
     let invalid = |reason| Error::Setting { text: text.to_owned(), reason };
-    let mut url = url(text).ok_or_else(|| invalid("a mirror is an http:// or https:// URL"))?;
+    let mut url = url(text).ok_or_else(|| invalid("a mirror must be an http:// or https:// URL"))?;
     if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid("a mirror has no user, query or fragment"));
+        return Err(invalid("a mirror URL must not have a user, query or fragment"));
     }
     if !url.path().ends_with('/') {
         url.set_path(&format!("{}/", url.path()));
@@ -97,7 +97,7 @@ pub fn endpoints(domain: &str, mirrors: &[Url], insecure: &[Insecure]) -> Result
         found.extend(mirrors.iter().map(endpoint));
     }
     let host = if domain == DEFAULT_DOMAIN { DEFAULT_HOST } else { domain };
-    let invalid = || Error::Setting { text: domain.to_owned(), reason: "it is no host of a registry" };
+    let invalid = || Error::Setting { text: domain.to_owned(), reason: "not a valid registry host" };
     let base = url(&format!("https://{host}/")).ok_or_else(invalid)?;
     found.push(Endpoint { insecure: may_be_insecure(&base, insecure), base, mirror: false });
     Ok(found)
@@ -167,7 +167,7 @@ pub fn resource(base: &Url, reference: &Reference, rest: &str) -> Result<Url> {
 /// # Errors
 /// The signature allows [`Error::Setting`], but the paths that this crate builds never cause it.
 pub fn join(base: &Url, path: &str) -> Result<Url> {
-    base.join(path).map_err(|_| Error::Setting { text: path.to_owned(), reason: "it makes no URL" })
+    base.join(path).map_err(|_| Error::Setting { text: path.to_owned(), reason: "not a valid URL path" })
 }
 
 /// The target of a redirect.
@@ -183,12 +183,12 @@ pub struct Redirect {
 /// # Errors
 /// Fails if the location is not an HTTP or HTTPS URL, or if it downgrades from HTTPS to HTTP and `insecure` is not set.
 pub fn redirect(from: &Url, location: &str, insecure: bool) -> Result<Redirect, &'static str> {
-    let to = from.join(location).map_err(|_| "its Location is no URL")?;
+    let to = from.join(location).map_err(|_| "the Location header is not a valid URL")?;
     if !matches!(to.scheme(), "http" | "https") || !to.has_host() {
-        return Err("its Location is neither http nor https");
+        return Err("the Location header is not an http or https URL");
     }
     if from.scheme() == "https" && to.scheme() == "http" && !insecure {
-        return Err("it leads from https to http");
+        return Err("it downgrades from https to http");
     }
     let same_origin = from.origin() == to.origin();
     Ok(Redirect { url: to, same_origin })

@@ -100,7 +100,7 @@ impl Registries {
                 match copy::gather(source, store, top).await {
                     Ok(leases) => return Ok(leases),
                     Err(error) => {
-                        tracing::warn!(image = %name, host = source.host(), %error, "an image could not be had from another node");
+                        tracing::warn!(image = %name, host = source.host(), %error, "failed to fetch image from another node");
                         failed = error;
                     }
                 }
@@ -133,12 +133,12 @@ impl Registries {
         for (sources, ahead) in tries {
             match self.pull_from(sources, ahead, store, unpacker, request, reporter).await {
                 Ok(()) => {
-                    tracing::info!(image = %request.reference, nodes = sources.len(), "an image has come from other nodes");
+                    tracing::info!(image = %request.reference, nodes = sources.len(), "fetched image from other nodes");
                     return true;
                 }
                 Err(error) => {
                     let host = sources.first().map(|source| source.host());
-                    tracing::warn!(image = %request.reference, host, %error, "an image could not be had from other nodes");
+                    tracing::warn!(image = %request.reference, host, %error, "failed to fetch image from other nodes");
                 }
             }
         }
@@ -210,7 +210,7 @@ impl Registries {
             // The response lists all tags, so the repository name is arbitrary.
             let repository = self.repository(peer, &format!("{CLUSTER_DOMAIN}/all").parse().ok()?, None)?;
             let heard = tokio::time::timeout(PATIENCE, repository.published()).await.ok()?;
-            let silent = |error: &Error| tracing::info!(address = %peer.address, %error, "a manager does not tell of its images");
+            let silent = |error: &Error| tracing::info!(address = %peer.address, %error, "failed to fetch cluster tags from a manager");
             heard.inspect_err(silent).ok()
         });
         futures::future::join_all(asking).await.into_iter().flatten().collect()
@@ -294,7 +294,7 @@ async fn ask(repository: Repository, address: SocketAddr, wanted: String, platfo
     match tokio::time::timeout(PATIENCE, repository.known(&wanted, platform.as_deref())).await {
         Ok(Ok(known)) => Ok(known.map(|known| (Arc::new(repository), known))),
         Ok(Err(error)) => {
-            tracing::info!(%address, %error, "a node does not say whether it has an image");
+            tracing::info!(%address, %error, "failed to query a node for an image");
             Err(Silent(address))
         }
         Err(_) => Err(Silent(address)),
@@ -304,7 +304,8 @@ async fn ask(repository: Repository, address: SocketAddr, wanted: String, platfo
 fn nowhere(name: &Reference, nodes: usize, error: &Error) -> Error {
     // Tasks run without the user's registry credentials.
     let is_denied = matches!(error, Error::PullDenied { .. });
-    let hint = if is_denied { "; after a login, declare the service with --with-registry-auth" } else { "" };
+    let hint =
+        if is_denied { "; run 'orca login', then create or update the service with --with-registry-auth" } else { "" };
     // Unwrap the error, because the outer message already names the image.
     let error: &Error = match error {
         Error::Pull { error, .. } => error,

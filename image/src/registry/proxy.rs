@@ -136,7 +136,7 @@ impl Service<Uri> for Connector {
                 format!("the proxy {}:{}", address.host().unwrap_or_default(), address.port_u16().unwrap_or(80));
             if address.scheme_str() != Some("http") {
                 let scheme = address.scheme_str().unwrap_or_default();
-                return Err(format!("{shown} is one with {scheme}://, and only http:// is supported").into());
+                return Err(format!("{shown} uses {scheme}://, but only http:// proxies are supported").into());
             }
             let failed = |error: BoxError| -> BoxError { io::Error::other(format!("{shown}: {error}")).into() };
             if uri.scheme_str() != Some("https") {
@@ -211,7 +211,11 @@ mod tests {
         ] {
             assert_eq!(to(own), "", "{own}");
         }
-        assert_eq!(all.authorization(&"https://r.test/".parse().unwrap()), None, "the tunnel shows it");
+        assert_eq!(
+            all.authorization(&"https://r.test/".parse().unwrap()),
+            None,
+            "HTTPS credentials belong in the CONNECT request"
+        );
         assert!(!format!("{all:?}").contains("secret"));
         assert!(Proxies::default().to(&"http://r.test/".parse().unwrap()).is_none());
     }

@@ -86,7 +86,7 @@ impl Registries {
                 match pull.run(&name).await {
                     Ok(()) => break,
                     Err(error) if repository.is_mirror() => {
-                        tracing::warn!(mirror = repository.host(), image = %name, %error, "a mirror is passed over");
+                        tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
                     }
                     Err(error) => return Err(error.of_pull(&name)),
                 }
@@ -129,7 +129,7 @@ impl Pull<'_> {
         let digest = top.descriptor.digest;
         // Store the top-level document, because other nodes, including those of other architectures, request it.
         let (keeper, bytes) = (Arc::clone(self.store), top.bytes.clone());
-        let _top = blocking("keeping a manifest", move || {
+        let _top = blocking("storing a manifest", move || {
             let lease = keeper.lease([digest]);
             keeper.keep_document(&bytes)?;
             Ok(lease)
@@ -144,7 +144,7 @@ impl Pull<'_> {
         // The lease protects both existing and new content of the image from garbage collection until the pull ends.
         let store = Arc::clone(self.store);
         let held: Vec<Digest> = held.collect();
-        let _lease = blocking("leasing", move || Ok(store.lease(held))).await?;
+        let _lease = blocking("acquiring a lease", move || Ok(store.lease(held))).await?;
         let image = Image { id, manifest, config };
         let sizes = self.layers(&image).await?;
         let done = self.finish(name, digest, document, config_bytes, image, sizes).await?;
@@ -218,7 +218,7 @@ impl Pull<'_> {
         sizes: Vec<u64>,
     ) -> Result<Done> {
         let (store, name, now) = (Arc::clone(self.store), name.clone(), self.request.now);
-        blocking("naming an image", move || {
+        blocking("tagging an image", move || {
             store.keep_document(&document.bytes)?;
             store.keep_document(&config_bytes)?;
             let manifest = &document.descriptor;

@@ -123,7 +123,7 @@ impl Push<'_> {
             store.keep_document(&kept)?;
             Ok((digest, lease, store.meaning(&text)))
         };
-        let (digest, _lease, own) = blocking("keeping an index", keep).await?;
+        let (digest, _lease, own) = blocking("storing an index", keep).await?;
         let descriptor = Descriptor::new(MEDIA_INDEX, digest, bytes.len() as u64);
         self.name(tag, Document { bytes, descriptor }, own.unwrap_or(digest)).await
     }
@@ -156,7 +156,7 @@ impl Push<'_> {
         let (digest, size) = (document.descriptor.digest, document.descriptor.size);
         self.repository.put_manifest(name, &document).await?;
         let (store, reference) = (Arc::clone(self.store), self.reference.clone());
-        blocking("noting a digest", move || Ok(store.note_digest(&reference, digest, &id)?)).await?;
+        blocking("recording a digest", move || Ok(store.note_digest(&reference, digest, &id)?)).await?;
         let done = Done { reference: tag.to_owned(), digest, changed: true, id, size };
         self.reporter.tell(Event::Done(done)).await;
         Ok(())
@@ -176,7 +176,7 @@ impl Push<'_> {
         let held: Vec<Digest> = blobs.iter().copied().chain([image.id, descriptor.digest]).collect();
         let store = Arc::clone(self.store);
         // Lease the content so that it survives until the push is done, even if the image is removed meanwhile.
-        let lease = blocking("leasing", move || Ok(store.lease(held))).await?;
+        let lease = blocking("acquiring a lease", move || Ok(store.lease(held))).await?;
         self.blobs(&image.manifest.layers, Some(&image.manifest.config)).await?;
         let descriptor = Descriptor { platform: Some(image.config.platform()), ..descriptor };
         Ok((image.id, Document { bytes, descriptor }, lease))
@@ -241,7 +241,7 @@ impl Push<'_> {
                 continue;
             }
             if let Some(wait) = retry::outlook(upload.failures, &error) {
-                let detail = Some(format!("{error}; trying again in {} s", wait.as_secs_f64().ceil()));
+                let detail = Some(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil()));
                 let (digest, state, total) = (blob.digest, LayerState::Retrying, blob.size);
                 self.reporter.tell(Event::Layer { digest, state, current: 0, total, detail }).await;
             }
@@ -315,7 +315,7 @@ fn pieces(
             Ok(0) => return Ok(()),
             Ok(count) => count,
             Err(error) => {
-                let _ = sender.blocking_send(Err(std::io::Error::other("the blob cannot be read")));
+                let _ = sender.blocking_send(Err(std::io::Error::other("cannot read the blob")));
                 return Err(failed(error));
             }
         };

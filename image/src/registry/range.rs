@@ -32,9 +32,11 @@ pub fn judge(status: u16, content_range: Option<&str>, have: u64, size: u64) -> 
         return Body::Skip(have);
     }
     match content_range.and_then(parse) {
-        None => Body::Refuse("a partial answer without a readable Content-Range"),
-        Some((_, Some(total))) if total != size => Body::Refuse("its Content-Range has another size than the manifest"),
-        Some((first, _)) if first > have => Body::Refuse("its Content-Range begins behind what was asked for"),
+        None => Body::Refuse("the partial response has no valid Content-Range header"),
+        Some((_, Some(total))) if total != size => {
+            Body::Refuse("the size in Content-Range does not match the manifest")
+        }
+        Some((first, _)) if first > have => Body::Refuse("Content-Range starts after the requested offset"),
         Some((first, _)) => Body::Skip(have - first),
     }
 }

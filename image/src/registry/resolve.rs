@@ -42,7 +42,8 @@ impl Names {
     /// Resolves a host name to its addresses.
     pub async fn addresses(self, host: String) -> io::Result<std::vec::IntoIter<SocketAddr>> {
         let is_private = |addresses: &[SocketAddr]| addresses.iter().any(|address| is_private(address.ip()));
-        let refused = || io::Error::other(format!("{host} was led to, and has a private address"));
+        let refused =
+            || io::Error::other(format!("cannot follow the redirect to {host}: it resolves to a private address"));
         // RFC 6761 reserves `localhost` for the loopback addresses, so no DNS query is needed.
         if host == "localhost" || host.ends_with(".localhost") {
             let own = vec![SocketAddr::from(([127, 0, 0, 1], 0)), SocketAddr::from(([0u16, 0, 0, 0, 0, 0, 0, 1], 0))];

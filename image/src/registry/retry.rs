@@ -30,7 +30,7 @@ pub async fn pause(failures: u32, error: Error) -> Result<()> {
     else {
         return Err(error.after(failures));
     };
-    tracing::info!(%error, failures, ?wait, "trying again");
+    tracing::info!(%error, failures, ?wait, "retrying");
     tokio::time::sleep(wait).await;
     Ok(())
 }

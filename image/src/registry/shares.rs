@@ -182,7 +182,7 @@ impl Shares<'_> {
             match given {
                 Ok(share) => return Ok(share),
                 Err(error) => {
-                    tracing::debug!(host = ahead.host(), layer = %self.layer.digest, %error, "a node lacks a share");
+                    tracing::debug!(host = ahead.host(), layer = %self.layer.digest, %error, "peer did not deliver a layer range");
                 }
             }
         }
@@ -198,7 +198,7 @@ impl Shares<'_> {
                     return Ok(share);
                 }
                 Err(error) => {
-                    tracing::info!(host = repository.host(), layer = %self.layer.digest, %error, "another one is asked for a share");
+                    tracing::info!(host = repository.host(), layer = %self.layer.digest, %error, "failed to fetch a layer range, trying the next source");
                     failure = error;
                 }
             }
@@ -219,8 +219,8 @@ pub(super) async fn within<T>(
     share: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let given = tokio::time::timeout(patience, share).await.unwrap_or_else(|_| {
-        let (host, what) = (repository.host(), "a share of a layer".to_owned());
-        Err(Error::Broken { host, what, reason: format!("it took longer than {} s", patience.as_secs_f64()) })
+        let (host, what) = (repository.host(), "a layer range".to_owned());
+        Err(Error::Broken { host, what, reason: format!("timed out after {} s", patience.as_secs_f64()) })
     });
     if matches!(given, Err(Error::Broken { .. })) {
         repository.leave_alone();
@@ -233,7 +233,7 @@ async fn whole_share(repository: &Repository, layer: &Descriptor, first: u64, le
     let content_range = response.headers().get(http::header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
     let broken = |reason: &str| Error::Protocol { host: repository.host(), reason: reason.to_owned() };
     if !range::is_share(response.status().as_u16(), content_range, first, layer.size) {
-        return Err(broken("it sends another part of a layer than was asked for"));
+        return Err(broken("the response does not match the requested range of the layer"));
     }
     let (mut body, mut chunks, mut have) = (response.into_body(), Vec::new(), 0);
     while let Some(chunk) = repository.http().chunk(&url, &mut body).await? {
@@ -243,7 +243,11 @@ async fn whole_share(repository: &Repository, layer: &Descriptor, first: u64, le
         }
         chunks.push(chunk);
     }
-    if have == length { Ok(chunks) } else { Err(broken("it sends more or less of a layer than was asked for")) }
+    if have == length {
+        Ok(chunks)
+    } else {
+        Err(broken("the response length does not match the requested range of the layer"))
+    }
 }
 
 #[cfg(test)]
@@ -265,7 +269,7 @@ mod tests {
         assert_eq!((compared, pace.turn(2)), (2, Some(0)));
         pace.whole = took(2);
         pace.ahead(took(9));
-        assert_eq!(pace.turn(2), Some(1), "the next one may be faster");
+        assert_eq!(pace.turn(2), Some(1), "the next node may be faster");
         (1..MISSES).for_each(|_| pace.ahead(took(9)));
         assert_eq!(pace.turn(2), None);
     }

@@ -213,7 +213,7 @@ async fn copies_go_on_after_faults_and_stay_what_they_are() {
     }
     let refused =
         all.copy(&from(&[Fault::Lie]), &end(format!("{address}/other:1")), None).await.unwrap_err().to_string();
-    assert!(refused.contains("not sha256:"), "{refused}");
+    assert!(refused.contains("digest mismatch: expected sha256:"), "{refused}");
 }
 
 /// Builds an archive of a two-platform image. Returns the archive and the digest of its index.
@@ -359,7 +359,7 @@ async fn a_node_gives_what_it_has_of_a_layer_that_it_is_still_bringing() {
     all.pull_from(&[whole], &[ahead], &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
     assert_eq!(to.get("app:1").unwrap().id, first.get("app:1").unwrap().id);
     let came = counts[1].load(Ordering::Relaxed);
-    assert!(((1 << 20)..(2 << 20)).contains(&came), "{came} bytes came from the one that has all");
+    assert!(((1 << 20)..(2 << 20)).contains(&came), "received {came} bytes from the node that has the whole layer");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,8 @@ impl Own {
                 Some("cert") => {
                     let key = path.with_extension("key");
                     let read = PrivateKeyDer::from_pem_slice(&read(&key)?);
-                    let read = read.map_err(|error| failed(&key, format!("it holds no private key: {error:?}")))?;
+                    let read = read
+                        .map_err(|error| failed(&key, format!("the file contains no valid private key: {error:?}")))?;
                     own.client = Some((certificates(&path)?, read));
                 }
                 _ => {}
@@ -91,9 +92,9 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let failed = |reason: String| Error::File { path: path.display().to_string(), reason };
     match found {
-        Ok(found) if found.is_empty() => Err(failed("it holds no certificate".to_owned())),
+        Ok(found) if found.is_empty() => Err(failed("the file contains no certificate".to_owned())),
         Ok(found) => Ok(found),
-        Err(error) => Err(failed(format!("it is no PEM file of certificates: {error:?}"))),
+        Err(error) => Err(failed(format!("the file is not a valid PEM certificate file: {error:?}"))),
     }
 }
 

@@ -139,7 +139,7 @@ async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &R
             Step::Failed(error) => {
                 // The error belongs to the pull that started the download. The other pulls retry on their own.
                 let error = if own { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
-                return Err(error.unwrap_or(Error::Thread("downloading a layer for somebody else")));
+                return Err(error.unwrap_or(Error::Thread("downloading a layer for another pull")));
             }
         }
         if step.changed().await.is_err() {
@@ -222,11 +222,11 @@ async fn stream(
             return Err(error);
         }
         if turn < sources.len() {
-            tracing::info!(host = repository.host(), layer = %layer.digest, %error, "the next one that has the layer is asked");
+            tracing::info!(host = repository.host(), layer = %layer.digest, %error, "failed to download the layer, trying the next source");
             continue;
         }
         if let Some(wait) = retry::outlook(failures, &error) {
-            step.send_replace(Step::Retrying(format!("{error}; trying again in {} s", wait.as_secs_f64().ceil())));
+            step.send_replace(Step::Retrying(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil())));
         }
         retry::pause(failures, error).await?;
     }
@@ -261,7 +261,7 @@ async fn piece(
         return Ok(());
     }
     let (host, what) = (repository.host(), format!("layer {}", layer.digest.short()));
-    Err(Error::Broken { host, what, reason: format!("only {have} of {} bytes came", layer.size) })
+    Err(Error::Broken { host, what, reason: format!("received only {have} of {} bytes", layer.size) })
 }
 
 /// A blocking reader over a channel of layer chunks. Fails if the channel closes before [`Piece::End`].
@@ -283,7 +283,7 @@ impl Read for Pieces {
             match self.receiver.blocking_recv() {
                 Some(Piece::Data(data)) => self.current = data,
                 Some(Piece::End) => self.ended = true,
-                None => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the download broke off")),
+                None => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the download was interrupted")),
             }
         }
         // Also copy the chunks that are already queued: network chunks are small, and large disk writes are more

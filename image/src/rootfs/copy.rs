@@ -36,7 +36,7 @@ impl MergedRoot {
         let source = match self.resolve(path) {
             Ok(Found::Dir(dir)) => dir,
             Ok(Found::Leaf(_)) => {
-                return Err(Error::Rootfs { path: path.to_owned(), reason: "it is not a directory".to_owned() });
+                return Err(Error::Rootfs { path: path.to_owned(), reason: "not a directory".to_owned() });
             }
             Err(Error::NotFoundInRootfs { .. }) => return Ok(false),
             Err(error) => return Err(error),
@@ -65,7 +65,7 @@ impl Copy {
         if at.len() > DEPTH_LIMIT {
             return Err(Error::Rootfs {
                 path: path.to_owned(),
-                reason: format!("it is deeper than {DEPTH_LIMIT} directories"),
+                reason: format!("the tree is deeper than {DEPTH_LIMIT} directories"),
             });
         }
         for name in source.names(path)? {

@@ -46,7 +46,7 @@ impl MergedDir {
         for layer in layers {
             let fd = rustix::fs::openat(CWD, layer, dir_flags(), Mode::empty());
             let fd = fd.map_err(|error| Error::io("open", layer.display(), error))?;
-            let opaque = is_opaque(&fd).map_err(|error| Error::io("read attributes of", layer.display(), error))?;
+            let opaque = is_opaque(&fd).map_err(|error| Error::io("read the xattrs of", layer.display(), error))?;
             fds.push(Rc::new(fd));
             if opaque {
                 break;
@@ -74,7 +74,7 @@ impl MergedDir {
     pub(crate) fn lookup(&self, name: &[u8], path: &str) -> Result<Option<Found>> {
         let failed = |error: Errno| Error::io("look up", path, error);
         let name = CString::new(name)
-            .map_err(|_| Error::Rootfs { path: path.to_owned(), reason: "it has a NUL".to_owned() })?;
+            .map_err(|_| Error::Rootfs { path: path.to_owned(), reason: "the path contains a NUL byte".to_owned() })?;
         let mut merged = Vec::new();
         for dir in &self.fds {
             let stat = match rustix::fs::statat(dir.as_ref(), &name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -150,7 +150,7 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
                 push_components(&mut todo, target.to_bytes());
             }
             Found::Leaf(leaf) if todo.is_empty() => return Ok(Found::Leaf(leaf)),
-            Found::Leaf(_) => return Err(refused("a component of it is not a directory")),
+            Found::Leaf(_) => return Err(refused("a path component is not a directory")),
         }
     }
     stack.pop().map(Found::Dir).ok_or_else(not_found)

@@ -80,7 +80,7 @@ impl MergedRoot {
     /// or [`Error::Io`].
     pub fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         let Found::Leaf(leaf) = self.resolve(path)? else {
-            return Err(Error::Rootfs { path: path.to_owned(), reason: "it is a directory".to_owned() });
+            return Err(Error::Rootfs { path: path.to_owned(), reason: "is a directory".to_owned() });
         };
         if FileType::from_raw_mode(leaf.stat.st_mode) != FileType::RegularFile {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "it is not a regular file".to_owned() });

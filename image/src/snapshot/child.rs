@@ -64,14 +64,14 @@ pub fn unpack_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn obey(args: impl IntoIterator<Item = OsString>) -> Result<Unpacked> {
     let args: Vec<OsString> = args.into_iter().collect();
     let [order] = args.as_slice() else {
-        return Err(Error::document("unpack order", "one argument is needed"));
+        return Err(Error::document("unpack request", "expected exactly one argument"));
     };
-    let order: Order = parse_json("unpack order", order.as_encoded_bytes())?;
+    let order: Order = parse_json("unpack request", order.as_encoded_bytes())?;
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .map_err(|error| Error::io("set", "the parent death signal", error))?;
     let parent = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if parent != Some(order.parent_pid) {
-        return Err(Error::document("unpack order", "the process that gave it is gone"));
+        return Err(Error::document("unpack request", "the parent process has exited"));
     }
     let layer = Layer {
         blob: order.blob,
@@ -99,7 +99,7 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         entry_limit: limits.entries,
         byte_limit: limits.bytes,
     };
-    let order = String::from_utf8_lossy(&to_json("unpack order", &order)?).into_owned();
+    let order = String::from_utf8_lossy(&to_json("unpack request", &order)?).into_owned();
     let mut child = Command::new(program)
         .arg("unpack")
         .arg(order)
@@ -112,12 +112,12 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
     let read = child.stdout.take().map(|stdout| stdout.take(REPORT_LIMIT).read_to_end(&mut line));
     let status = child.wait().map_err(|error| Error::io("wait for", program.display(), error))?;
     if let Some(Err(error)) = read {
-        return Err(failed(format!("its report can't be read: {error}")));
+        return Err(failed(format!("cannot read the unpack process's report: {error}")));
     }
     match serde_json::from_slice(&line) {
         Ok(Report::Unpacked { entries, bytes }) if status.success() => Ok(Unpacked { entries, bytes }),
         Ok(Report::Invalid(reason)) => Err(Error::InvalidLayer { layer: layer.diff_id, reason }),
         Ok(Report::Failed(reason)) => Err(failed(reason)),
-        _ => Err(failed(format!("the process that unpacked it ended with {status}"))),
+        _ => Err(failed(format!("the unpack process terminated with {status}"))),
     }
 }

@@ -21,20 +21,20 @@ use crate::rootfs::MergedRoot;
 /// Returns [`Error::InvalidEntry`] if the path contains `..` or a NUL byte, or is too long or too deep.
 pub(crate) fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
     if path.len() > PATH_LIMIT || path.contains(&0) {
-        return Err(Error::entry(path, "its name is too long or has a NUL"));
+        return Err(Error::entry(path, "the name is too long or contains a NUL byte"));
     }
     let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
     if parts.contains(&&b".."[..]) {
-        return Err(Error::entry(path, "its name has \"..\""));
+        return Err(Error::entry(path, "the name contains \"..\""));
     }
     if parts.len() > DEPTH_LIMIT {
-        return Err(Error::entry(path, format!("its name has more than {DEPTH_LIMIT} components")));
+        return Err(Error::entry(path, format!("the name has more than {DEPTH_LIMIT} components")));
     }
     Ok(parts)
 }
 
 pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
-    CString::new(name).map_err(|_| Error::entry(name, "its name has a NUL"))
+    CString::new(name).map_err(|_| Error::entry(name, "the name contains a NUL byte"))
 }
 
 /// Opens parent directories under one root, and creates those that the archive omits.
@@ -112,7 +112,7 @@ impl Placer {
                     match rustix::fs::mkdirat(&current, &name, Mode::from_raw_mode(0o755)) {
                         Ok(()) => {}
                         Err(Errno::EXIST) => {
-                            return Err(Error::entry(entry, "a parent is a symlink that leads nowhere"));
+                            return Err(Error::entry(entry, "a parent is a dangling symlink"));
                         }
                         Err(error) => {
                             return Err(Error::io("create a parent of", String::from_utf8_lossy(entry), error));
@@ -159,16 +159,16 @@ fn times(dir: &OwnedFd) -> Result<Timestamps, Errno> {
 }
 
 fn time_failed(path: &[u8], error: Errno) -> Error {
-    Error::io("keep the time of", String::from_utf8_lossy(path), error)
+    Error::io("preserve the mtime of", String::from_utf8_lossy(path), error)
 }
 
 fn escape(entry: &[u8], error: Errno) -> Error {
     let reason = match error {
         Errno::NOTDIR => "a parent is not a directory".to_owned(),
-        Errno::LOOP => "its parents are a loop of symlinks".to_owned(),
-        Errno::XDEV => "its parents lead out of the image".to_owned(),
-        Errno::NOENT => "its target's directory is not in the layer".to_owned(),
-        other => format!("its parent can't be opened: {other}"),
+        Errno::LOOP => "its parent path contains a loop of symlinks".to_owned(),
+        Errno::XDEV => "its parent path escapes the image".to_owned(),
+        Errno::NOENT => "the directory of its link target is not in the layer".to_owned(),
+        other => format!("cannot open its parent directory: {other}"),
     };
     Error::entry(entry, reason)
 }

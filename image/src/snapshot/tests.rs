@@ -122,7 +122,7 @@ fn symlinked_parents_stay_inside() {
 #[test]
 fn hard_links_stay_inside_and_name_what_is_missing() {
     let u = Fixture::new();
-    assert!(message(u.plain("dots", Tar::new().hard_link("l", "../outside"))).contains("leads out"));
+    assert!(message(u.plain("dots", Tar::new().hard_link("l", "../outside"))).contains("escapes the image"));
     let through = Tar::new().symlink("s", "..").hard_link("l", "s/outside");
     assert!(message(u.plain("through", through)).contains("not in the layer"));
     assert!(message(u.plain("missing", Tar::new().hard_link("l", "nothing"))).contains("nothing"));
@@ -185,7 +185,7 @@ fn whiteouts_become_overlayfs_own() {
     }
     assert!(!u.path("w/.wh..wh.plnk").exists());
     for (case, bad) in [".wh.", ".wh..", ".wh..."].iter().enumerate() {
-        assert!(message(u.plain(&format!("bad{case}"), Tar::new().file(bad, ""))).contains("names nothing"));
+        assert!(message(u.plain(&format!("bad{case}"), Tar::new().file(bad, ""))).contains("no valid target name"));
     }
 }
 

@@ -119,7 +119,7 @@ impl<'a> Unpacking<'a> {
         if entry.kind.is_refused_device() {
             return Err(Error::entry(
                 &entry.path,
-                "it is a device node that an image may not have: a disk, memory or whiteout",
+                "this device node is not allowed in an image (a disk, memory or whiteout device)",
             ));
         }
         let parts = components(&entry.path)?;
@@ -127,7 +127,7 @@ impl<'a> Unpacking<'a> {
             return self.apply_root(entry);
         };
         if dirs.iter().any(|dir| dir.starts_with(WHITEOUT)) {
-            return Err(Error::entry(&entry.path, "a parent's name is a whiteout's"));
+            return Err(Error::entry(&entry.path, "a parent directory has a whiteout name"));
         }
         if name.starts_with(WHITEOUT) {
             return self.whiteout(entry, dirs, name);
@@ -191,7 +191,7 @@ impl<'a> Unpacking<'a> {
         }
         let hidden = &name[WHITEOUT.len()..];
         if matches!(hidden, b"" | b"." | b"..") {
-            return Err(Error::entry(&entry.path, "the whiteout names nothing"));
+            return Err(Error::entry(&entry.path, "the whiteout has no valid target name"));
         }
         let hidden = c_string(hidden)?;
         let result = match stat(parent, &hidden).map_err(|error| failed(entry, error))? {
@@ -207,7 +207,7 @@ impl<'a> Unpacking<'a> {
 
     fn hard_link(&mut self, entry: &Entry, target: &[u8], dirs: &[&[u8]], name: &CString) -> Result<()> {
         let target_parts =
-            components(target).map_err(|_| Error::entry(&entry.path, "its link target leads out of the image"))?;
+            components(target).map_err(|_| Error::entry(&entry.path, "its link target escapes the image"))?;
         let Some((target_name, target_dirs)) = target_parts.split_last() else {
             return Err(Error::entry(&entry.path, "it is a hard link to the root"));
         };
@@ -219,7 +219,7 @@ impl<'a> Unpacking<'a> {
             let reason = match error {
                 Errno::NOENT => format!("its link target {target:?} is not in the layer"),
                 Errno::PERM => format!("its link target {target:?} is a directory"),
-                other => format!("it can't be linked to {target:?}: {other}"),
+                other => format!("cannot create a hard link to {target:?}: {other}"),
             };
             Error::entry(&entry.path, reason)
         })
@@ -299,7 +299,7 @@ fn check_xattrs(entry: &Entry) -> Result<()> {
     match entry.xattrs.iter().find(|(name, _)| own(name)) {
         Some((name, _)) => Err(Error::entry(
             &entry.path,
-            format!("its attribute {} is overlayfs's own", String::from_utf8_lossy(name)),
+            format!("the xattr {} is reserved for overlayfs", String::from_utf8_lossy(name)),
         )),
         None => Ok(()),
     }

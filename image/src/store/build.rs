@@ -58,7 +58,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = crate::snapshot::remove_tree(&self.0) {
-            tracing::warn!(%error, "what nobody needs any more stays until the daemon starts again");
+            tracing::warn!(%error, "failed to remove a temporary directory; it will be removed when the daemon restarts");
         }
     }
 }

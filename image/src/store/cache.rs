@@ -223,7 +223,8 @@ impl Store {
 
     /// Evicts the least recently used records if the cache exceeds both 10% of the filesystem and 2 GiB.
     pub fn trim_cache(&self) -> Result<()> {
-        let disk = rustix::fs::statvfs(&self.root).map_err(|error| Error::io("look at", self.root.display(), error))?;
+        let disk = rustix::fs::statvfs(&self.root)
+            .map_err(|error| Error::io("stat the filesystem of", self.root.display(), error))?;
         let most = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
         let kept = self.recent_cache(most)?;
         if kept.len() < self.cache_records()?.len() {
@@ -299,12 +300,12 @@ mod tests {
         let [first, second] = [b"a", b"b"].map(|key| Digest::of(key));
         let record = CacheRecord::new("COPY".to_owned(), None, None, 7);
         store.remember(&first, &record.leading(second)).unwrap();
-        assert!(store.cached(&first).is_none(), "it leads nowhere yet");
+        assert!(store.cached(&first).is_none(), "the alias has no target yet");
         store.remember(&second, &record).unwrap();
         let found = store.cached(&first).unwrap().0;
         assert_eq!((found.created, found.same), (7, Some(second)));
         assert_eq!(store.cached(&second).unwrap().0, record);
         store.remember(&second, &record.leading(first)).unwrap();
-        assert!(store.cached(&first).is_none(), "a circle is no way");
+        assert!(store.cached(&first).is_none(), "a cycle of aliases must be a cache miss");
     }
 }

@@ -44,7 +44,7 @@ impl Store {
         let source = familiar(source).map_err(|error| Error::io("read", "the archive", error))?;
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let (diff_id, _) =
-            layer.diff.clone().map_err(|reason| Error::archive(format!("it doesn't uncompress: {reason}")))?;
+            layer.diff.clone().map_err(|reason| Error::archive(format!("cannot decompress it: {reason}")))?;
         self.check_layer(&layer.blob)?;
 
         let created = rfc3339::format_utc(options.now, 0);

@@ -64,7 +64,7 @@ impl Store {
             false => docker::images(&files, Some(platform))?,
         };
         if candidates.is_empty() {
-            return Err(Error::archive("it has no images"));
+            return Err(Error::archive("it contains no images"));
         }
         self.add_candidates(files, candidates, now)
     }
@@ -116,14 +116,19 @@ impl Files {
         let mut files = Files::default();
         while let Some(entry) = tar.next_entry()? {
             let Some(name) = normal_name(b"", &entry.path) else {
-                return Err(Error::entry(&entry.path, "its name leads out of the archive"));
+                return Err(Error::entry(&entry.path, "its path escapes the archive"));
             };
             match entry.kind {
                 Kind::Directory => {}
                 Kind::File(_) => files.add(name, ingest(content, &mut tar, limits.bytes)?),
                 Kind::Symlink(target) => files.link(name, &entry.path, &target, true)?,
                 Kind::HardLink(target) => files.link(name, &entry.path, &target, false)?,
-                _ => return Err(Error::entry(&entry.path, "image archives have only files, directories and links")),
+                _ => {
+                    return Err(Error::entry(
+                        &entry.path,
+                        "an image archive may contain only files, directories and links",
+                    ));
+                }
             }
         }
         Ok(files)
@@ -137,9 +142,9 @@ impl Files {
         let is_layout = self.has("oci-layout") && self.has("index.json");
         match is_layout || self.has("manifest.json") {
             true => Ok(is_layout),
-            false => Err(Error::archive(
-                "it has neither oci-layout with index.json nor manifest.json: it is no image archive",
-            )),
+            false => {
+                Err(Error::archive("not an image archive: expected either oci-layout and index.json, or manifest.json"))
+            }
         }
     }
 
@@ -159,7 +164,7 @@ impl Files {
             _ => &b""[..],
         };
         let target =
-            normal_name(dir, target).ok_or_else(|| Error::entry(path, "its target leads out of the archive"))?;
+            normal_name(dir, target).ok_or_else(|| Error::entry(path, "its link target escapes the archive"))?;
         self.links.insert(name, target);
         Ok(())
     }
@@ -182,7 +187,7 @@ impl Files {
 
     /// Reads the JSON document `name`.
     fn document(&self, name: &str) -> Result<Vec<u8>> {
-        let file = self.find(name).ok_or_else(|| Error::archive(format!("it has no {name}")))?;
+        let file = self.find(name).ok_or_else(|| Error::archive(format!("{name} is missing")))?;
         self.read(file)
     }
 
@@ -199,7 +204,7 @@ impl Files {
     /// Finds the blob for `descriptor` at its path in the OCI layout, and verifies its digest and size.
     fn blob(&self, descriptor: &Descriptor) -> Result<&Ingested> {
         let name = format!("blobs/sha256/{}", descriptor.digest.hex());
-        let file = self.find(&name).ok_or_else(|| Error::archive(format!("it has no blob {}", descriptor.digest)))?;
+        let file = self.find(&name).ok_or_else(|| Error::archive(format!("blob {} is missing", descriptor.digest)))?;
         verify(
             &format!("blob {}", descriptor.digest),
             &descriptor.digest,

@@ -167,7 +167,7 @@ fn the_obligations_of_layouts() {
         file.1 = serde_json::to_vec(&document).unwrap();
         let (_dir, store) = open();
         let loaded = store.load(&packed(&files)[..], &host(), NOW).map_err(|error| error.to_string());
-        assert!(loaded.is_ok() || is_empty(&store), "nothing stays of what was refused");
+        assert!(loaded.is_ok() || is_empty(&store), "a rejected archive must leave the store empty");
         loaded
     };
     let of_index = |with: &dyn Fn(&mut serde_json::Value)| change("index.json", with);
@@ -178,7 +178,7 @@ fn the_obligations_of_layouts() {
         index["manifests"].as_array_mut().unwrap().insert(0, entry);
     };
     assert_eq!(of_index(&unknown).unwrap().len(), 1);
-    assert!(of_index(&|index| index["manifests"][0]["size"] = 5.into()).is_err(), "another size");
+    assert!(of_index(&|index| index["manifests"][0]["size"] = 5.into()).is_err(), "a wrong size must be rejected");
     assert!(of_index(&|index| index["manifests"][0]["digest"] = Digest::of(b"x").to_string().into()).is_err());
     assert!(of_index(&|index| index["schemaVersion"] = 1.into()).is_err());
     let of_marker = |value: serde_json::Value| change("oci-layout", &move |marker| *marker = value.clone());
@@ -454,7 +454,7 @@ fn plain_layers_are_compressed_once_and_mean_the_same() {
     other.compress(&id).unwrap();
     assert_eq!(other.get("app:1").unwrap().manifest, image.manifest);
     store.remove("app:1", false, Users::new).unwrap();
-    assert!(is_empty(&store), "both kinds of layers go with the image");
+    assert!(is_empty(&store), "both the compressed and the uncompressed layer must be removed with the image");
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(super) struct Trash<'a> {
 
 impl Store {
     pub(super) fn trash(&self) -> Trash<'_> {
-        let dir = self.scratch().inspect_err(|error| tracing::info!(%error, "garbage is removed while others wait"));
+        let dir = self.scratch().inspect_err(|error| tracing::info!(%error, "failed to create the trash directory; garbage will be deleted while the store is locked"));
         Trash { store: self, dir: dir.ok() }
     }
 }

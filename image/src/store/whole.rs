@@ -45,7 +45,7 @@ impl Store {
     fn add_parts(&self, top: &Digest, depth: usize, seen: &mut BTreeSet<Digest>, parts: &mut Vec<Part>) -> Result<()> {
         let what = format!("manifest {top}");
         if depth > NESTING_LIMIT {
-            return Err(Error::document(what, format!("indexes nest more than {NESTING_LIMIT} deep")));
+            return Err(Error::document(what, format!("indexes are nested more than {NESTING_LIMIT} levels deep")));
         }
         if seen.insert(*top) {
             let bytes = self.content.read(top, DOCUMENT_LIMIT)?;
@@ -106,7 +106,7 @@ impl Store {
             let Ok(index) = Index::parse(what, &bytes) else { return Ok((digest, bytes)) };
             digest = choose(&index)?;
         }
-        Err(Error::document(what, format!("indexes nest more than {NESTING_LIMIT} deep")))
+        Err(Error::document(what, format!("indexes are nested more than {NESTING_LIMIT} levels deep")))
     }
 
     /// Adds the stored manifest or index `top` to the catalog as `name`, and returns the image ID. `now` is in seconds
@@ -152,7 +152,7 @@ impl Store {
     /// Verifies an image's layers against the diff IDs in its config, and returns their uncompressed sizes.
     fn checked_sizes(&self, what: &str, manifest: &Manifest) -> Result<Vec<u64>> {
         if !manifest.is_image() {
-            let reason = format!("it is no image: its config is {:?}", manifest.config.media_type);
+            let reason = format!("not an image: its config has media type {:?}", manifest.config.media_type);
             return Err(Error::document(what, reason));
         }
         let config = ImageConfig::parse(what, &self.content.read(&manifest.config.digest, DOCUMENT_LIMIT)?)?;

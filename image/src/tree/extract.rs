@@ -210,7 +210,7 @@ impl<'a> Extraction<'a> {
             // Another process may have removed the directory.
             if let Ok(dir) = self.open(&path) {
                 let set = rustix::fs::futimens(&dir, &times(mtime));
-                set.map_err(|error| Error::io("set the time of", String::from_utf8_lossy(&path), error))?;
+                set.map_err(|error| Error::io("set the mtime of", String::from_utf8_lossy(&path), error))?;
             }
         }
         Ok(())
@@ -225,7 +225,7 @@ impl<'a> Extraction<'a> {
                     let name = c_string(dirs[depth - 1])?;
                     match rustix::fs::mkdirat(&current, &name, Mode::from_raw_mode(0o755)) {
                         Err(Errno::EXIST) => {
-                            return Err(Error::entry(&entry.path, "a parent is a link that leads nowhere"));
+                            return Err(Error::entry(&entry.path, "a parent is a dangling symlink"));
                         }
                         made => made.map_err(|error| failed(entry, error))?,
                     }
@@ -239,7 +239,7 @@ impl<'a> Extraction<'a> {
 
     fn apply(&mut self, entry: &Entry, content: &mut impl Read) -> Result<()> {
         if entry.kind.is_refused_device() {
-            return Err(Error::entry(&entry.path, "it is a device node, which is not copied: make it with mknod"));
+            return Err(Error::entry(&entry.path, "device nodes cannot be copied: create it with mknod"));
         }
         let parts = components(&entry.path)?;
         // An entry for the destination directory itself is ignored.
@@ -282,8 +282,8 @@ impl<'a> Extraction<'a> {
     fn check_conflict(&self, entry: &Entry, old: Option<&Stat>) -> Result<()> {
         let Some(old) = old.filter(|_| self.options.conflicts == Conflicts::Refused) else { return Ok(()) };
         match (FileType::from_raw_mode(old.st_mode) == FileType::Directory, entry.kind == Kind::Directory) {
-            (true, false) => Err(Error::entry(&entry.path, "cannot overwrite a directory with what is none")),
-            (false, true) => Err(Error::entry(&entry.path, "cannot overwrite with a directory what is none")),
+            (true, false) => Err(Error::entry(&entry.path, "cannot overwrite a directory with a non-directory")),
+            (false, true) => Err(Error::entry(&entry.path, "cannot overwrite a non-directory with a directory")),
             _ => Ok(()),
         }
     }
@@ -402,7 +402,10 @@ impl<'a> Extraction<'a> {
             Owner::Caller => return Ok(None),
             Owner::Of(uid, gid) => (*uid, *gid),
             Owner::Kept(ids) => ids.outside((entry.uid, entry.gid)).ok_or_else(|| {
-                let reason = format!("the container has no user {} or no group {}", entry.uid, entry.gid);
+                let reason = format!(
+                    "user {} or group {} is not mapped in the container's user namespace",
+                    entry.uid, entry.gid
+                );
                 Error::entry(&entry.path, reason)
             })?,
         };
@@ -429,8 +432,8 @@ fn lost(entry: &Entry, error: Errno) -> Error {
     let reason = match error {
         Errno::NOTDIR => "a parent is not a directory",
         Errno::LOOP => "a parent is a symlink",
-        Errno::XDEV => "a parent leads out of the directory",
-        Errno::NOENT => "what it links to is not there",
+        Errno::XDEV => "a parent escapes the destination directory",
+        Errno::NOENT => "its link target does not exist",
         other => return failed(entry, other),
     };
     Error::entry(&entry.path, reason)
@@ -468,7 +471,7 @@ mod tests {
                 .max(add(&name, Kind::Directory))
                 .max(add(&format!("{name}/file"), Kind::File(0)))
         });
-        assert_eq!(most.max(), Some(2), "as many are remembered as lie in each other");
+        assert_eq!(most.max(), Some(2), "only the current chain of nested directories may be pending");
         // An archive may return to an earlier directory, and may add files to a directory that already existed.
         add("top/7/later", Kind::File(0));
         add("before/file", Kind::File(0));

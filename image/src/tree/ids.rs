@@ -41,7 +41,7 @@ impl IdMap {
 }
 
 fn runs(text: &str) -> io::Result<Vec<(u32, u32, u32)>> {
-    let bad = || io::Error::new(io::ErrorKind::InvalidData, "an id map has a line that is not three numbers");
+    let bad = || io::Error::new(io::ErrorKind::InvalidData, "invalid ID map: expected three numbers on each line");
     let line = |line: &str| {
         let numbers: Vec<u32> = line.split_whitespace().map(str::parse).collect::<Result<_, _>>().map_err(|_| bad())?;
         match numbers.as_slice() {

@@ -103,14 +103,17 @@ impl<W: Write> Layer<'_, W> {
             return self.marker(whiteout);
         }
         if path[start..].starts_with(WHITEOUT) {
-            return Err(Error::entry(path, "names that begin with .wh. mean deletions in a layer: rename it"));
+            return Err(Error::entry(
+                path,
+                "names that start with .wh. are reserved for whiteouts in image layers: rename the file",
+            ));
         }
         if is_mount_point(node, path, &self.lower, &self.mount_points)? {
             return Ok(());
         }
         let refused = node.entry(path, &IdMap::default()).map_err(|error| failed(path, error))?;
         if refused.is_some_and(|entry| entry.kind.is_refused_device()) {
-            return Err(Error::entry(path, "it is a device node, which an image may not have: remove it"));
+            return Err(Error::entry(path, "this device node is not allowed in an image: remove it"));
         }
         self.packer.put(node, path)?;
         if node.kind() != FileType::Directory {

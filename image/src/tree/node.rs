@@ -59,7 +59,7 @@ impl Node {
                 continue;
             }
             if names.len() >= NAMES_LIMIT {
-                let what = "names in one directory";
+                let what = "entries in one directory";
                 return Err(Error::LimitExceeded { what, limit: NAMES_LIMIT as u64 });
             }
             names.push(name);

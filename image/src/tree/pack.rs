@@ -132,7 +132,7 @@ pub(super) fn check_depth(path: &[u8], depth: usize) -> Result<()> {
         return Ok(());
     }
     let start = String::from_utf8_lossy(&path[..path.len().min(64)]).into_owned();
-    Err(Error::Rootfs { path: start, reason: format!("it is deeper than {DEPTH_LIMIT} directories") })
+    Err(Error::Rootfs { path: start, reason: format!("the tree is deeper than {DEPTH_LIMIT} directories") })
 }
 
 pub(super) fn failed(path: &[u8], error: Errno) -> Error {

@@ -271,5 +271,9 @@ fn single_files_are_packed_under_names_of_their_own() {
     assert_eq!(fs::read_to_string(to.join("app/new/f")).unwrap(), "1");
     assert_eq!(fs::read_to_string(to.join("app/d/g")).unwrap(), "2");
     assert!(!to.join("app/d/below").exists());
-    assert_eq!(fs::metadata(to.join("app/d")).unwrap().mode() & 0o777, 0o700, "it was there");
+    assert_eq!(
+        fs::metadata(to.join("app/d")).unwrap().mode() & 0o777,
+        0o700,
+        "an existing directory must keep its mode"
+    );
 }

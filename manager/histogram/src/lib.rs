@@ -136,7 +136,7 @@ impl AsciiChart {
 
     /// Appends a row for `histogram` and returns the chart.
     #[must_use]
-    #[allow(clippy::should_implement_trait, reason = "the name is the original's")]
+    #[allow(clippy::should_implement_trait, reason = "the name matches the upstream `base2histogram` API")]
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
         self.rows.push((name.into(), histogram.percentile_stats()));
         self
@@ -172,7 +172,7 @@ mod tests {
         let stats = histogram.percentile_stats();
         assert_eq!(stats.samples, 1000);
         for (found, wanted) in [(stats.p1, 10), (stats.p50, 500), (stats.p99, 990)] {
-            assert!(found <= wanted && found * 4 >= wanted * 3, "{found} for {wanted}");
+            assert!(found <= wanted && found * 4 >= wanted * 3, "got {found}, expected about {wanted}");
         }
     }
 }

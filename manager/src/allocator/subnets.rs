@@ -70,11 +70,11 @@ pub fn exhausted_pools(state: &State) -> Option<String> {
     let holder = |base: IpSubnet| {
         let mut all = state.nodes.values().flat_map(|node| node.description.subnets.iter().map(move |has| (node, has)));
         let (node, (subnet, holder)) = all.find(|(_, (subnet, _))| subnet.overlaps(&base))?;
-        Some(format!(", of which node {} has {subnet} by {holder}", node.name()))
+        Some(format!(", where node {} uses {subnet} for {holder}", node.name()))
     };
-    let named = pools
-        .iter()
-        .map(|pool| format!("{} in parts of /{}{}", pool.base, pool.prefix, holder(pool.base).unwrap_or_default()));
+    let named = pools.iter().map(|pool| {
+        format!("{} split into /{} subnets{}", pool.base, pool.prefix, holder(pool.base).unwrap_or_default())
+    });
     has_none.then(|| named.collect::<Vec<_>>().join(", "))
 }
 

@@ -67,8 +67,7 @@ fn a_used_up_pool_leaves_a_network_without_a_subnet_and_its_tasks_waiting() {
     let task = world.task("web");
     assert_eq!(task.node, None);
     let refused = scheduler::schedule(&world.state).refused;
-    let expected =
-        "network shop_default has no subnet, and none is left of the cluster's (10.128.0.0/9 in parts of /20)";
+    let expected = "network shop_default has no subnet because the cluster's address pools are exhausted (10.128.0.0/9 split into /20 subnets)";
     assert!(refused[&task.id].starts_with(expected), "{}", refused[&task.id]);
 }
 
@@ -91,10 +90,10 @@ fn leases_are_for_nodes_with_tasks_and_grow_with_them() {
     let grown = net(&world, NET).leases[&node(1)].clone();
     assert_eq!(grown[0], first[&node(1)][0]);
     let sizes: Vec<u128> = grown.iter().map(IpSubnet::size).collect();
-    assert_eq!(sizes, [16, 64, 16, 16], "what is missing, in few parts");
+    assert_eq!(sizes, [16, 64, 16, 16], "the shortfall is covered with few blocks");
     world.up(app(1)).unwrap();
     world.converge();
-    assert_eq!(net(&world, NET).leases[&node(1)], grown, "a lease is not taken back");
+    assert_eq!(net(&world, NET).leases[&node(1)], grown, "leases do not shrink");
 }
 
 #[test]
@@ -156,8 +155,8 @@ fn chosen_subnets_are_apart_from_what_nodes_have_themselves() {
         web.placement.node = pinned.map(node);
         world.up(in_subnet("172.30.7.0/24", [web])).map_err(|refusal| refusal.to_string())
     };
-    let why = "network shop_default: subnet 172.30.7.0/24 overlaps with 172.30.0.0/16, which node host2 has already \
-               (network bridge); choose another subnet, or none";
+    let why = "network shop_default: subnet 172.30.7.0/24 overlaps with 172.30.0.0/16, which is in use on node host2 \
+               (network bridge); choose another subnet, or omit it";
     assert_eq!(refused(&mut world, None).unwrap_err(), why);
     assert_eq!(refused(&mut world, Some(2)).unwrap_err(), why);
     refused(&mut world, Some(1)).unwrap();
@@ -225,7 +224,10 @@ fn fixed_addresses_are_nobody_elses() {
     world.converge();
     let addresses: BTreeSet<String> = ["a", "b", "c"].map(|key| vip(&world, key).to_string()).into();
     assert_eq!(addresses.len(), 3);
-    assert!(!addresses.contains(&held) && !addresses.contains("10.1.0.130"), "the user goes first: {addresses:?}");
+    assert!(
+        !addresses.contains(&held) && !addresses.contains("10.1.0.130"),
+        "static addresses take precedence: {addresses:?}"
+    );
 }
 
 #[test]
@@ -259,13 +261,17 @@ fn ports_that_orca_chooses_are_free_and_stay() {
     let udp = PortSpec { protocol: Protocol::Udp, ..any(9) };
     world.up(stack([with("b", &[udp, any(2), any(3)])])).unwrap();
     world.settle();
-    assert_eq!(chosen(&world, "b"), [30_000, 30_002, 30_003], "udp is apart; the port of target 2 stays");
+    assert_eq!(
+        chosen(&world, "b"),
+        [30_000, 30_002, 30_003],
+        "UDP ports are allocated separately, and target 2 keeps its port"
+    );
     world.settle();
     assert_eq!(allocate(&world.state, &Scope::everything()), Vec::<Command>::new());
     let range = |target| PortSpec { choose_from: Some(model::PortRange { first: 8000, last: 8001 }), ..any(target) };
     world.up(stack([with("b", &[range(1), range(2)])])).unwrap();
     world.settle();
-    assert_eq!(chosen(&world, "b"), [8000, 8001], "from the range that is asked for");
+    assert_eq!(chosen(&world, "b"), [8000, 8001], "ports come from the requested range");
 }
 
 #[test]
@@ -309,16 +315,19 @@ fn both_families_are_allocated_within_what_is_asked_for() {
     let vips = &world.service("web").endpoint.vips;
     let four: Vec<String> =
         vips.iter().map(|vip| vip.address.to_string()).filter(|address| !address.contains(':')).collect();
-    assert_eq!(four, ["10.1.0.131"], "of the range, and nobody else's");
+    assert_eq!(four, ["10.1.0.131"], "the VIP is inside the range and not reserved");
     for network in [net(&world, NET), net(&world, "shop_six")] {
         let six: Vec<IpAddr> = vips
             .iter()
             .filter(|vip| vip.network == network.id && vip.address.is_ipv6())
             .map(|vip| vip.address)
             .collect();
-        assert_eq!(six.len(), 1, "one of each network");
+        assert_eq!(six.len(), 1, "one IPv6 VIP per network");
         assert!(network.subnets.iter().any(|subnet| subnet.contains(six[0])));
-        assert!(!network.leases.values().flatten().any(|block| block.contains(six[0])), "no node's");
+        assert!(
+            !network.leases.values().flatten().any(|block| block.contains(six[0])),
+            "the VIP is outside all node blocks"
+        );
     }
     assert_eq!(allocate(&world.state, &Scope::everything()), []);
     // Changing the IPAM options reallocates the network.

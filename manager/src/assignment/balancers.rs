@@ -219,7 +219,7 @@ mod tests {
         }
         assert_eq!(told(&world, &mut balancers, 10), (true, None));
         balancers.step(node(2), 2, Event::Begun);
-        assert_eq!(told(&world, &mut balancers, 10), (true, None), "what was told is not taken back");
+        assert_eq!(told(&world, &mut balancers, 10), (true, None), "a released shutdown is not withdrawn");
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
         let version = world.state.version;
         acknowledge(&world, &mut balancers, 1, 1);
         balancers.concern(&Audience::default(), version - 1);
-        assert!(!told(&world, &mut balancers.clone(), 0).0, "nobody has looked at this version yet");
+        assert!(!told(&world, &mut balancers.clone(), 0).0, "the affected nodes of this version are not known yet");
         let mut own = balancers.clone();
         own.concern(&Audience::default(), version);
         assert!(told(&world, &mut own, 0).0);
@@ -239,7 +239,7 @@ mod tests {
         assert!(!told(&world, &mut all, 0).0);
         balancers.step(node(2), 2, Event::Begun);
         balancers.concern(&Audience::default(), version);
-        assert!(!told(&world, &mut balancers, 0).0, "nothing is known of who has just come");
+        assert!(!told(&world, &mut balancers, 0).0, "a new session's progress is unknown");
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
         (2..=3).for_each(|id| acknowledge(&world, &mut balancers, id, 1));
         assert!(!told(&world, &mut balancers, 0).0);
         balancers.step(node(1), 7, Event::Acknowledged { sequence: 2 });
-        assert!(!told(&world, &mut balancers, 0).0, "another session's number");
+        assert!(!told(&world, &mut balancers, 0).0, "an acknowledgement from another session is ignored");
         balancers.step(node(1), 1, Event::Acknowledged { sequence: 2 });
         assert!(told(&world, &mut balancers, 0).0);
     }

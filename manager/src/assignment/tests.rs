@@ -93,7 +93,7 @@ fn published_services_are_known_everywhere() {
     for id in 1..=3 {
         assert_eq!(mode(id, "web"), model::PublishMode::Ingress);
     }
-    assert_eq!(mode(2, "own"), model::PublishMode::Host, "it belongs to one node");
+    assert_eq!(mode(2, "own"), model::PublishMode::Host, "a pinned service publishes in host mode");
 }
 
 #[test]
@@ -154,15 +154,15 @@ fn only_running_containers_are_behind_a_service_and_only_healthy_ones_serve() {
     for (phase, expected) in [(model::ContainerPhase::Paused, false), (model::ContainerPhase::Running, true)] {
         world.report(&tasks[1], TaskState::Running, |status| status.container = Some(container(phase, Health::None)));
         let serves = serving(&world);
-        assert_eq!((serves.len(), serves.contains(&true)), (2, expected), "who is paused keeps its connections");
+        assert_eq!((serves.len(), serves.contains(&true)), (2, expected), "a paused container keeps its connections");
     }
     let ids = world.ids;
     world.take([Command::SetIntent { tasks: vec![tasks[1].id], action: IntentAction::Stop, ids }]);
-    assert_eq!(serving(&world), [false, false], "no new traffic to what is about to stop");
+    assert_eq!(serving(&world), [false, false], "a stopping container gets no new traffic");
     world.report(&tasks[1], TaskState::Running, |status| {
         status.container = Some(container(model::ContainerPhase::Exited, Health::None));
     });
-    assert_eq!(serving(&world), [false], "nor to what has");
+    assert_eq!(serving(&world), [false], "an exited container is not a backend");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn who_was_given_up_with_its_node_is_told_until_that_is_heard_again() {
     });
     let lost = |world: &World| assignments(&world.state, node(1)).endpoints[&task.service].lost.clone();
     world.take([Command::SetNodeState { node: at, state: model::NodeState::Down }]);
-    assert!(lost(&world).is_empty(), "it may come back");
+    assert!(lost(&world).is_empty(), "the task is not orphaned yet");
     world.finish();
     assert_eq!(lost(&world), [address], "only addresses on cluster networks count");
     let before = world.state.clone();
@@ -210,7 +210,7 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     expected.push("10.9.0.70/32".parse().unwrap());
     assert_eq!(foreign, &BTreeMap::from([(node(2), expected)]));
     assert_eq!(told(&world, 2).networks[&lan.id].foreign, BTreeMap::from([(node(1), lan.leases[&node(1)].clone())]));
-    assert!(!told(&world, 3).networks.contains_key(&lan.id), "nothing of it runs there");
+    assert!(!told(&world, 3).networks.contains_key(&lan.id), "node 3 has no task on the network");
     // Before `swarm init` a node has no peers.
     assert_eq!((told(&world, 1).data_path_port, told(&world, 1).peers.len()), (None, 0));
     let mut state = world.state.clone();
@@ -251,7 +251,7 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     let strange = attached(model::NetworkId::from_random(77), own);
     second.description.attached = vec![attached(lan.id, own), attached(lan.id, other), strange];
     assert_eq!(assignments(&state, node(1)).neighbours, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
-    assert!(assignments(&state, node(2)).neighbours.is_empty(), "its own it knows");
+    assert!(assignments(&state, node(2)).neighbours.is_empty(), "a node does not receive its own containers");
     let told = Audience::between(&before, &state);
     assert!(told.has(node(1)) && !told.has(node(3)));
     let before = state.clone();

@@ -16,7 +16,7 @@ pub type BackupStream = ReceiverStream<Result<BackupChunk, Status>>;
 
 pub async fn backup(api: &ControlApi, request: BackupRequest) -> Result<BackupStream, Status> {
     let key: [u8; model::KEPT_KEY_LEN] =
-        request.key.try_into().map_err(|_| Status::invalid_argument("the key of a backup has 32 bytes"))?;
+        request.key.try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
     // Commit an empty entry first. Otherwise a manager that has unknowingly lost leadership would back up a stale
     // state.
     let applied = api.store.propose(Vec::new()).await.map_err(|error| to_status(&error))?;

@@ -38,7 +38,7 @@ pub async fn create_config(api: &ControlApi, request: CreateConfigRequest) -> Re
 }
 
 fn gone(kind: &str, name: &str) -> Status {
-    Status::aborted(format!("{kind} {name} is gone again"))
+    Status::aborted(format!("{kind} {name} was removed right after it was created"))
 }
 
 pub async fn remove_secret(api: &ControlApi, request: RemoveSecretRequest) -> Result<(), Status> {

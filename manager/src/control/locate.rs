@@ -25,7 +25,7 @@ pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
         None => begun(&tasks, bare)?,
     };
     let node = task.node.and_then(|node| state.nodes.get(&node));
-    let node = node.ok_or_else(|| Status::not_found(format!("the node of task {} is gone", task.id)))?;
+    let node = node.ok_or_else(|| Status::not_found(format!("the node of task {} no longer exists", task.id)))?;
     Ok(LocateReply {
         node: node.id.to_string(),
         hostname: node.description.hostname.clone(),
@@ -62,7 +62,7 @@ fn begun<'a>(tasks: &'a [(&'a Task, String)], begin: &str) -> Result<&'a (&'a Ta
     match (found.next(), found.count()) {
         (Some(found), 0) => Ok(found),
         (Some(_), more) => {
-            Err(Status::invalid_argument(format!("{begin} is ambiguous: {} containers are meant", more + 1)))
+            Err(Status::invalid_argument(format!("{begin} is ambiguous: it matches {} containers", more + 1)))
         }
         (None, _) => {
             let shown: String = begin.chars().take(SHOWN).collect();

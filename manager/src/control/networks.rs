@@ -28,7 +28,7 @@ pub async fn create(api: &ControlApi, request: CreateNetworkRequest) -> Result<C
     }
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.change(Command::CreateNetwork { spec, ids }).await?;
-    let gone = || Status::aborted(format!("network {name} is gone again"));
+    let gone = || Status::aborted(format!("network {name} was removed right after it was created"));
     let id = applied.after.network_named(&name).ok_or_else(gone)?.id;
     let has_subnets = |state: &State| {
         let network = state.networks.get(&id);

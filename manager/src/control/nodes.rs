@@ -58,12 +58,12 @@ pub fn cluster(api: &ControlApi) -> GetClusterReply {
 fn waiting(api: &ControlApi, state: &State) -> String {
     let waiting = api.nodes.waiting(state);
     let longest = waiting.into_values().max_by_key(|wait| wait.left);
-    longest.map_or_else(String::new, |wait| format!("Tasks of nodes that are down wait: {wait}"))
+    longest.map_or_else(String::new, |wait| format!("Tasks on down nodes are not rescheduled yet: {wait}"))
 }
 
 fn role(number: i32) -> Result<NodeRole, Status> {
     let role = api::types::NodeRole::try_from(number);
-    role.map(NodeRole::from).map_err(|_| Status::invalid_argument(format!("there is no role {number}")))
+    role.map(NodeRole::from).map_err(|_| Status::invalid_argument(format!("invalid role {number}")))
 }
 
 pub async fn join_token(api: &ControlApi, request: JoinTokenRequest) -> Result<JoinTokenReply, Status> {
@@ -93,10 +93,10 @@ pub fn token(identity: &ClusterIdentity, role: NodeRole) -> Result<JoinToken, Er
 /// Fails if the heartbeat or the certificate expiry is below its minimum.
 pub fn check(spec: &ClusterSpec) -> Result<(), Status> {
     if spec.heartbeat < HEARTBEAT_MIN {
-        return Err(Status::invalid_argument("the dispatcher's heartbeat cannot be shorter than 500 ms"));
+        return Err(Status::invalid_argument("the dispatcher heartbeat must be at least 500 ms"));
     }
     if spec.certificate_expiry < ca::EXPIRY_MIN {
-        return Err(Status::invalid_argument("certificates cannot expire earlier than after one hour"));
+        return Err(Status::invalid_argument("the certificate expiry must be at least one hour"));
     }
     Ok(())
 }
@@ -145,12 +145,12 @@ pub async fn rotate_authority(
             return Ok(RotateAuthorityReply {});
         }
         if !state.is_at(1) {
-            let reason = "another CA is taking over: wait until `orca swarm ca --rotate` ends";
+            let reason = "another CA rotation is in progress: wait until `orca swarm ca --rotate` finishes";
             return Err(Status::failed_precondition(reason));
         }
     }
     if !signer.is_empty() && certificate.is_empty() && identity.signer.is_empty() {
-        return Err(Status::invalid_argument("which external CA is to take over? Give its certificate: cacert=FILE"));
+        return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));
     }
     let (whose, now) = ((api.store.node(), id), crate::store::now());
     let next = external::next(&api.signers, &identity, (&signer, &certificate), whose, now).await;
@@ -160,7 +160,7 @@ pub async fn rotate_authority(
 
 pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result<UpdateNodeReply, Status> {
     let UpdateNodeRequest { node, spec, seen } = request;
-    let spec = spec.ok_or_else(|| Status::invalid_argument("the request says nothing of the node"))?;
+    let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no node spec"))?;
     let (node, spec) = (parse(&node)?, NodeSpec::try_from(spec)?);
     let was_manager = api.store.snapshot().nodes.get(&node).is_some_and(|it| it.spec.role == NodeRole::Manager);
     if was_manager && spec.role == NodeRole::Worker {

@@ -37,9 +37,9 @@ fn told(state: &State, found: &Move) -> Option<TaskMove> {
     let (from, to) = (name(found.from), name(found.to));
     let (own, tasks) = (found.own, found.tasks);
     let reason = match (own.0 > own.1 + 1, tasks.0 > tasks.1 + 1) {
-        (true, _) => format!("{from} has {} of its service's tasks, {to} has {}", own.0, own.1),
+        (true, _) => format!("{from} has {} tasks of this service, {to} has {}", own.0, own.1),
         (false, true) => format!("{from} has {} tasks, {to} has {}", tasks.0, tasks.1),
-        (false, false) => "it spreads them as the service prefers".into(),
+        (false, false) => "the move spreads tasks according to the service's placement preferences".into(),
     };
     Some(TaskMove { task: task.name.clone(), service: task.service.to_string(), from, to, reason })
 }

@@ -63,13 +63,13 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
 fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     let releases: Vec<&Release> = state.releases.get(stack).into_iter().flatten().map(Arc::as_ref).collect();
     let [.., _, present] = releases.as_slice() else { return Ok(0) };
-    let say = format!("say which release it is to be: `orca stack history {stack}` lists them");
+    let say = format!("specify a release: `orca stack history {stack}` lists them");
     if present.again > 0 {
-        let words = format!("stack {stack} has gone back to release {} already; {say}", present.again);
+        let words = format!("stack {stack} was already rolled back to release {}; {say}", present.again);
         return Err(Status::failed_precondition(words));
     }
     let good = releases.windows(2).rev().find(|pair| !pair[0].is_as(present) && !has_failed(state, pair[0], pair[1]));
-    let words = || format!("no release of stack {stack} before the present one had converged; {say}");
+    let words = || format!("no earlier release of stack {stack} converged; {say}");
     good.map(|pair| pair[0].number).ok_or_else(|| Status::failed_precondition(words()))
 }
 
@@ -156,14 +156,14 @@ mod tests {
         }
         assert_eq!(last_good(&world.state, STACK).unwrap(), 2);
         ["five", "six"].iter().for_each(|image| begin(&mut world, image));
-        assert_eq!(last_good(&world.state, STACK).unwrap(), 2, "nobody knows whether the fifth works");
+        assert_eq!(last_good(&world.state, STACK).unwrap(), 2, "release 5 was replaced before it converged");
         let ids = IdSource::new(world.ids.draw());
         world.take([Command::RollbackStack { stack: STACK.into(), release: 2, ids }]);
         world.finish();
         let error = last_good(&world.state, STACK).unwrap_err();
-        assert!(error.message().contains("has gone back to release 2 already"), "{error}");
+        assert!(error.message().contains("was already rolled back to release 2"), "{error}");
         deploy(&mut world, "eight", true);
-        assert_eq!(last_good(&world.state, STACK).unwrap(), 7, "the way back has come to its end");
+        assert_eq!(last_good(&world.state, STACK).unwrap(), 7, "the rollback has converged");
     }
 
     #[test]
@@ -180,6 +180,6 @@ mod tests {
         deploy(&mut world, "two", false);
         deploy(&mut world, "one", true);
         let error = last_good(&world.state, STACK).unwrap_err();
-        assert!(error.message().contains("no release of stack shop before the present one"), "{error}");
+        assert!(error.message().contains("no earlier release of stack shop converged"), "{error}");
     }
 }

@@ -32,7 +32,7 @@ fn sealer(store: &Store) -> Result<Sealer, Status> {
     let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref());
     let secret = identity.map_or_else(|| store.raft().secret(), secret);
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"orca saved plan");
-    let key = tag.as_ref().try_into().map_err(|_| Status::internal("a key of the wrong length"))?;
+    let key = tag.as_ref().try_into().map_err(|_| Status::internal("the derived plan key has the wrong length"))?;
     Sealer::new(key, store.cluster()).map_err(|flaw| Status::internal(flaw.to_string()))
 }
 
@@ -51,15 +51,14 @@ pub fn seal(store: &Store, request: ApplyStackRequest, reply: &PlanReply) -> Res
 fn open(store: &Store, sealed: &[u8]) -> Result<SavedPlan, Status> {
     let plain = sealer(store)?.open(Place::Plan, sealed).map_err(|_| {
         Status::failed_precondition(
-            "this plan does not open: it is damaged, or of another cluster, or was made before this one was opened to others or had \
-             another CA. Plan again",
+            "cannot decrypt the plan: it is corrupt, belongs to another cluster, or was created before `orca swarm init` or a CA rotation. Create a new plan",
         )
     })?;
     let saved = SavedPlan::decode(plain.as_slice()).map_err(|error| Status::invalid_argument(error.to_string()))?;
     match saved.format {
         FORMAT => Ok(saved),
         found => Err(Status::invalid_argument(format!(
-            "the plan has format {found}, and this version of Orca reads format {FORMAT}: plan again"
+            "the plan has format {found}, but this version of Orca reads format {FORMAT}: create a new plan"
         ))),
     }
 }
@@ -90,7 +89,7 @@ pub async fn apply(api: &ControlApi, sealed: &[u8]) -> Result<ApplyPlanReply, St
         if !moved.is_empty() {
             let moved = moved.join("; ");
             return Err(Status::failed_precondition(format!(
-                "nothing was done, as the cluster has moved on since this plan was made: {moved}. Plan again"
+                "the plan was not applied because the cluster has changed since it was created: {moved}. Create a new plan"
             )));
         }
         match api.store.propose_for(&api.asked, vec![command]).await {
@@ -119,11 +118,11 @@ fn moved(state: &State, saved: &SavedPlan, now: &PlanReply) -> Vec<String> {
             _ => true,
         };
         moved.push(match (is_other, state.service_named(name)) {
-            (true, None) => format!("service {name} is gone"),
+            (true, None) => format!("service {name} no longer exists"),
             (true, Some(service)) => {
-                format!("service {name} is not what it was (it changed at {})", service.meta.updated_at.to_rfc3339())
+                format!("service {name} was modified at {}", service.meta.updated_at.to_rfc3339())
             }
-            (false, _) => format!("tasks of service {name} are elsewhere, or would go elsewhere"),
+            (false, _) => format!("the placement of service {name}'s tasks has changed"),
         });
     }
     let objects = objects(&now.steps);

@@ -28,7 +28,8 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.change(Command::CreateService { spec, ids }).await?;
     let service = applied.after.service_named(&name);
-    let service = service.ok_or_else(|| Status::aborted(format!("service {name} is gone again")))?;
+    let service =
+        service.ok_or_else(|| Status::aborted(format!("service {name} was removed right after it was created")))?;
     Ok(CreateServiceReply { id: service.id.to_string(), version: applied.after.version })
 }
 

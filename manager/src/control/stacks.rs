@@ -17,7 +17,7 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
         Ok(WireRecreate::Changed) => Ok(Recreate::Changed),
         Ok(WireRecreate::Force) => Ok(Recreate::Force),
         Ok(WireRecreate::Never) => Ok(Recreate::Never),
-        Err(_) => Err(Status::invalid_argument(format!("there is no way {number} to recreate containers"))),
+        Err(_) => Err(Status::invalid_argument(format!("invalid recreate policy {number}"))),
     }
 }
 

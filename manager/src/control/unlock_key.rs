@@ -10,7 +10,8 @@ use crate::state::{Command, Refusal};
 
 pub async fn unlock_key(api: &ControlApi, request: UnlockKeyRequest) -> Result<UnlockKeyReply, Status> {
     let change = UnlockKeyChange::try_from(request.change);
-    let change = change.map_err(|_| Status::invalid_argument(format!("there is no change {}", request.change)))?;
+    let change =
+        change.map_err(|_| Status::invalid_argument(format!("invalid unlock key operation {}", request.change)))?;
     let identity = api.store.snapshot().cluster.as_ref().and_then(|cluster| cluster.identity.clone());
     let before = identity.ok_or_else(|| to_status(&Refusal::NotOpen.into()))?.unlock_key();
     let key = match (change, before) {
@@ -18,7 +19,7 @@ pub async fn unlock_key(api: &ControlApi, request: UnlockKeyRequest) -> Result<U
         (UnlockKeyChange::Keep, None) | (UnlockKeyChange::Off, None) => return Ok(reply(None)),
         (UnlockKeyChange::Rotate, None) => {
             return Err(Status::failed_precondition(
-                "managers are not locked, so there is no key to rotate: `orca swarm update --autolock` makes one",
+                "autolock is disabled, so there is no key to rotate: enable it with `orca swarm update --autolock`",
             ));
         }
         (UnlockKeyChange::Off, Some(_)) => None,

@@ -70,9 +70,13 @@ impl Inbound<'_> {
                 Some(FromAgent::Description(description)) => {
                     says.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
                 }
-                Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a session has only one hello")),
+                Some(FromAgent::Hello(_)) => {
+                    return Err(Status::invalid_argument("the agent sent a second hello message"));
+                }
                 None => {
-                    return Err(Status::invalid_argument("the agent sent a message that this manager does not know"));
+                    return Err(Status::invalid_argument(
+                        "the agent sent a message that this manager does not support",
+                    ));
                 }
             }
         }
@@ -124,7 +128,7 @@ impl Inbound<'_> {
         match self.shared.store.propose(vec![Command::RegisterNode { node, description }]).await {
             Ok(_) => Ok(None),
             Err(error) if error.is_full_disk() => {
-                tracing::warn!(%node, %error, retry_in = ?RETRY, "what a node says of itself waits");
+                tracing::warn!(%node, %error, retry_in = ?RETRY, "failed to write the node description, will retry");
                 Ok(Some(RETRY))
             }
             Err(error) => Err(to_status(&error)),

@@ -75,8 +75,10 @@ impl Dispatcher for DispatcherApi {
         };
         let mut incoming = request.into_inner();
         let ticket = tokio::time::timeout(session::HELLO, incoming.message()).await;
-        let ticket = ticket.map_err(|_| Status::deadline_exceeded("the agent has shown no ticket within 10 s"))??;
-        let ticket = ticket.ok_or_else(|| Status::invalid_argument("a carried connection begins with a ticket"))?;
+        let ticket =
+            ticket.map_err(|_| Status::deadline_exceeded("the agent did not send a tunnel ticket within 10 s"))??;
+        let ticket =
+            ticket.ok_or_else(|| Status::invalid_argument("the first message of a tunnel must be a ticket"))?;
         self.shared.reach.admit(from, &ticket.data, incoming).map(Response::new)
     }
 }

@@ -40,7 +40,7 @@ impl Reports {
     /// Queues a node's reports, waiting while the queue is full.
     pub async fn send(&self, node: NodeId, reports: Vec<(TaskId, TaskStatus)>) -> Result<(), Error> {
         let sent = self.queue.send((node, reports)).await;
-        sent.map_err(|_| Error::Stopped { reason: "it takes no more reports".into() })
+        sent.map_err(|_| Error::Stopped { reason: "status reports are no longer accepted".into() })
     }
 }
 
@@ -93,12 +93,12 @@ async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: B
         match error {
             Error::NotLeader | Error::Uncertain | Error::Stopped { .. } => return,
             Error::Refused(refusal) if batch.len() == 1 => {
-                tracing::error!(%refusal, nodes = ?batch.keys(), "reports of tasks were refused");
+                tracing::error!(%refusal, nodes = ?batch.keys(), "task status reports were rejected");
                 return;
             }
             // One node's rejected reports must not block those of other nodes.
             Error::Refused(_) => return propose_singly(store, batch).await,
-            error => tracing::warn!(%error, retry_in = ?delay, "reports of tasks wait"),
+            error => tracing::warn!(%error, retry_in = ?delay, "failed to propose task status reports, will retry"),
         }
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
@@ -114,7 +114,7 @@ async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: B
 async fn propose_singly(store: &Store, batch: Batch) {
     for (node, statuses) in batch {
         if let Err(error) = store.propose(commands(&Batch::from([(node, statuses)]))).await {
-            tracing::error!(%error, %node, "reports of tasks were not taken");
+            tracing::error!(%error, %node, "failed to propose task status reports");
         }
     }
 }

@@ -51,11 +51,12 @@ pub async fn open(
         return Err(Status::unavailable("this manager is not the leader: try another one"));
     };
     let hello = tokio::time::timeout(HELLO, incoming.message()).await;
-    let hello = hello.map_err(|_| Status::deadline_exceeded("the agent has not said hello within 10 s"))??;
+    let hello =
+        hello.map_err(|_| Status::deadline_exceeded("the agent did not send a hello message within 10 s"))??;
     let bytes = hello.as_ref().map_or(0, Message::encoded_len);
     let Greeting { node, description, agent } = parse_hello(hello)?;
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
-        return Err(Status::permission_denied(format!("the certificate is not of node {node}")));
+        return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
     }
     let description = {
         let state = shared.store.snapshot();
@@ -106,13 +107,14 @@ struct Greeting {
 
 fn parse_hello(message: Option<AgentMessage>) -> Result<Greeting, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
-        return Err(Status::invalid_argument("a session begins with hello"));
+        return Err(Status::invalid_argument("the first message of a session must be a hello"));
     };
     let Hello { protocol, highest_protocol, node, description, carries } = hello;
     let spoken = Versions::told(protocol, highest_protocol);
     let protocol = SESSION.agree("this manager", ("the agent", spoken)).map_err(Status::failed_precondition)?;
     let node = node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
-    let description = description.ok_or_else(|| Status::invalid_argument("hello has no description of the node"))?;
+    let description =
+        description.ok_or_else(|| Status::invalid_argument("the hello message has no node description"))?;
     Ok(Greeting { node, description: description.try_into()?, agent: Agent { protocol, carries } })
 }
 
@@ -137,20 +139,20 @@ async fn run(
     let end = tokio::select! {
         biased;
         _ = &mut claim.superseded => Some(superseded()),
-        () = term_ends(&shared, term) => Some(Status::unavailable("this manager no longer leads: try another one")),
+        () = term_ends(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
         end = inbound.receive(incoming, (&beats, &says), &note) => end.err(),
         end = inbound.describe(said) => Some(end),
         end = send(&shared, (node, agent, level), (session, &mut claim.news, heard), &outgoing, &note) => end,
     };
     shared.sessions.release(&claim);
-    tracing::info!(%node, reason = end.as_ref().map_or("the agent has left", Status::message), "session ended");
+    tracing::info!(%node, reason = end.as_ref().map_or("the agent disconnected", Status::message), "session ended");
     if let Some((status, place)) = end.zip(last_word) {
         place.send(Err(status));
     }
 }
 
 fn superseded() -> Status {
-    Status::aborted("a newer session of this node has taken over")
+    Status::aborted("this session was replaced by a newer session of the same node")
 }
 
 async fn term_ends(shared: &Shared, term: u64) {
@@ -192,7 +194,7 @@ async fn send(
         }
         if level.is_some_and(|level| level_in(&state) > Some(level)) {
             return Some(Status::unavailable(
-                "managers know more since they were upgraded: what the node says of itself is asked for again",
+                "the cluster's feature level was raised: the node must send its description again",
             ));
         }
         let view = view(&state, node);
@@ -259,7 +261,7 @@ fn ends(state: &State, node: NodeId, patience: Duration) -> Option<Status> {
     if is_open && state.nodes.get(&node).is_none_or(|node| node.key.is_empty()) {
         return Some(Status::permission_denied("this node was removed from the cluster, or has left it"));
     }
-    (patience_in(state) != patience).then(|| Status::unavailable("the time between heartbeats has changed"))
+    (patience_in(state) != patience).then(|| Status::unavailable("the heartbeat interval has changed"))
 }
 
 /// Returns the cluster information that a node needs, or `None` before `swarm init`.
@@ -297,7 +299,7 @@ mod tests {
         let refused = parse_hello(Some(hello(2, Some(9)))).unwrap_err();
         assert_eq!(
             refused.message(),
-            "the agent speaks versions 2 to 9 of the protocol, and this manager version 1: upgrade this manager"
+            "the agent supports protocol versions 2 to 9, but this manager supports version 1: upgrade this manager"
         );
     }
 }

@@ -43,7 +43,11 @@ impl Service<Request<Body>> for Leader {
         let Self { mut control, goes } = self.clone();
         Box::pin(async move {
             let answer = control.call(request).await?;
-            Ok(if goes.swap(false, Ordering::SeqCst) { Status::unavailable("it is gone").into_http() } else { answer })
+            Ok(if goes.swap(false, Ordering::SeqCst) {
+                Status::unavailable("simulated leader failure").into_http()
+            } else {
+                answer
+            })
         })
     }
 }
@@ -142,7 +146,7 @@ async fn journal_stream_ends_after(change: impl FnOnce(&model::Node) -> Command)
         while notes.message().await?.is_some() {}
         Ok::<(), Status>(())
     };
-    let end = tokio::time::timeout(Duration::from_secs(10), read_on).await.expect("it reads on");
+    let end = tokio::time::timeout(Duration::from_secs(10), read_on).await.expect("the stream should have ended");
     assert_eq!(end.unwrap_err().code(), Code::PermissionDenied);
     manager.shutdown().await;
 }

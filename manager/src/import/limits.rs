@@ -54,7 +54,7 @@ pub fn check_encoded(body: &[u8]) -> Result<(), String> {
         return Err(malformed());
     }
     let size =
-        api::levels::sum_fields("types.v1.Projects", &request.projects, decoded_size).map_err(|_| malformed())?;
+        api::levels::sum_fields("types.v1.LocalState", &request.projects, decoded_size).map_err(|_| malformed())?;
     if size > DECODED_MAX { Err(too_large("in memory", DECODED_MAX)) } else { Ok(()) }
 }
 

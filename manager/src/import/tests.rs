@@ -76,7 +76,7 @@ fn conflicts_with_the_cluster_are_shown_to_managers_only() {
     assert_eq!(pending(&world, 9, &projects).conflict, None);
     let spec = Box::new(SecretSpec { stack: None, ..secret("shop_key", "x") });
     world.take([Command::CreateSecret { spec, ids: IdSource::new(5) }]);
-    assert_eq!(pending(&world, 9, &projects).conflict.unwrap(), "secret shop_key exists already");
+    assert_eq!(pending(&world, 9, &projects).conflict.unwrap(), "secret shop_key already exists");
 }
 
 #[test]

@@ -45,14 +45,14 @@ pub async fn run(store: &Store) {
             }
             // The state changed concurrently. Plan again from the new state.
             Err(Error::Refused(refusal @ Refusal::Stale { .. })) => {
-                tracing::debug!(%refusal, "a plan was out of date");
+                tracing::debug!(%refusal, "plan is stale, replanning");
                 tokio::time::sleep(COALESCE).await;
             }
             Err(Error::TooLarge { size, limit }) if agenda.shorten() => {
-                tracing::debug!(size, limit, "a plan was too long for one entry");
+                tracing::debug!(size, limit, "plan is too large for one log entry, retrying with a smaller one");
             }
             Err(error) => {
-                backoff.wait("a plan was not taken", &error).await;
+                backoff.wait("failed to propose a plan", &error).await;
                 catch_up(store, &mut backoff).await;
             }
         }
@@ -63,7 +63,7 @@ pub async fn run(store: &Store) {
 /// that could duplicate their work.
 async fn catch_up(store: &Store, backoff: &mut Backoff) {
     while let Err(error) = store.propose(Vec::new()).await {
-        backoff.wait("nothing can be decided", &error).await;
+        backoff.wait("failed to commit an empty entry before planning", &error).await;
     }
 }
 
@@ -74,7 +74,7 @@ async fn decide(store: &Store, agenda: &mut Agenda, begun: Instant) -> Result<Ne
     let Outcome { plan, refused } = agenda.plan(&store.snapshot(), now, &mut id_source()?);
     store.proposals().planned(now);
     if let Some(refusal) = refused {
-        tracing::error!(%refusal, "a core decided what the state refuses");
+        tracing::error!(%refusal, "the state machine rejected a reconciler's commands");
     }
     if !plan.commands.is_empty() {
         tracing::debug!(commands = plan.commands.len(), "proposing a plan");

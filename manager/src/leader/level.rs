@@ -17,10 +17,10 @@ pub async fn run(store: &Store) {
         if let Some(level) = next {
             match store.propose(vec![Command::SetLevel { level }]).await {
                 Ok(_) => {
-                    tracing::info!(level, "all managers know more: the cluster's feature level goes up");
+                    tracing::info!(level, "raised the cluster's feature level, which all managers now support");
                     backoff.reset();
                 }
-                Err(error) => backoff.wait("the cluster's feature level cannot be changed", &error).await,
+                Err(error) => backoff.wait("failed to raise the cluster's feature level", &error).await,
             }
             continue;
         }

@@ -103,7 +103,7 @@ pub async fn run(store: &Store) {
                 // Cut the backoff short if a manager joins or leaves, so that a blocked change does not delay it.
                 let others = async { while changes.changed().await.is_ok() && due_now(store) == due {} };
                 tokio::select! {
-                    () = backoff.wait("the group of managers cannot be changed", &error) => {}
+                    () = backoff.wait("failed to change the raft membership", &error) => {}
                     () = others => backoff.reset(),
                 }
                 tokio::time::sleep(RETRY).await;
@@ -117,11 +117,11 @@ pub async fn run(store: &Store) {
 async fn make_one(store: &Store, due: Vec<Change>) -> Result<(), Error> {
     let mut result = Ok(());
     for change in due {
-        tracing::info!(?change, "the group of managers changes");
+        tracing::info!(?change, "changing the raft membership");
         result = make(store, change).await;
         match &result {
             Ok(()) => break,
-            Err(error) => tracing::info!(%error, "that has to wait"),
+            Err(error) => tracing::info!(%error, "raft membership change is postponed"),
         }
     }
     result
@@ -137,7 +137,7 @@ async fn make(store: &Store, change: Change) -> Result<(), Error> {
         Change::Forget(node) => store.propose(vec![Command::SetManager { node, manager: None }]).await.map(|_| ()),
         Change::HandOver(to) => {
             if !raft.hand_over(&to).await {
-                return Err(Error::Members { reason: "no manager that stays can lead yet".into() });
+                return Err(Error::Members { reason: "no remaining manager can become the leader yet".into() });
             }
             tokio::time::sleep(RETRY).await;
             Ok(())
@@ -183,7 +183,7 @@ mod tests {
         let own_demoted = state(&[(1, 10, "a", Worker), (2, 20, "b", Manager)]);
         assert_eq!(due(&own_demoted, &members, 10), [Change::HandOver(vec![20])]);
         assert_eq!(due(&own_demoted, &members, 20), [Change::Remove(10)]);
-        assert_eq!(due(&state(&[(1, 10, "a", Worker)]), &[own()], 10), [], "the last one stays");
+        assert_eq!(due(&state(&[(1, 10, "a", Worker)]), &[own()], 10), [], "the last voter is never removed");
         // Unreachable members are removed first, and a pending promotion does not block removals.
         let three = state(&[(1, 10, "a", Manager), (2, 20, "b", Worker), (3, 30, "c", Worker), (4, 40, "d", Manager)]);
         let silent = Member { answers: false, ..member(30, "c", true) };
@@ -200,11 +200,11 @@ mod tests {
         let silent = Member { answers: false, ..member(30, "c", true) };
         let mut members = [member(10, "a", true), member(20, "b", true), silent];
         let error = check_demotion(&three, &members, node(2)).unwrap_err().to_string();
-        assert!(error.contains("web3") && error.contains("does not answer"), "{error}");
-        assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other");
-        assert!(check_demotion(&three, &members, node(3)).is_ok(), "it is no loss");
+        assert!(error.contains("web3") && error.contains("does not respond"), "{error}");
+        assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other voter");
+        assert!(check_demotion(&three, &members, node(3)).is_ok(), "an unreachable manager can be demoted");
         three.nodes[&node(2)].spec.role = NodeRole::Worker;
-        assert!(check_demotion(&three, &members, node(2)).is_err(), "who asks the next leader again hears the same");
+        assert!(check_demotion(&three, &members, node(2)).is_err(), "a retry on the next leader gets the same error");
         three.nodes[&node(2)].spec.role = NodeRole::Manager;
         // If only one manager remains, it is a quorum alone.
         three.nodes[&node(3)].spec.role = NodeRole::Worker;

@@ -37,7 +37,7 @@ pub async fn run(store: Arc<Store>, nodes: Arc<NodeWatch>) {
         let now = leadership.borrow_and_update().clone();
         let changed = match now {
             Leadership::Leads { term } => {
-                tracing::info!(term, "this manager leads");
+                tracing::info!(term, "this manager is now the leader");
                 tokio::select! {
                     () = lead(&store, &nodes) => Ok(()),
                     changed = leadership.changed() => changed,
@@ -45,7 +45,7 @@ pub async fn run(store: Arc<Store>, nodes: Arc<NodeWatch>) {
             }
             Leadership::Follows { .. } => leadership.changed().await,
             Leadership::Stopped { reason } => {
-                tracing::info!(reason, "raft has ended");
+                tracing::info!(reason, "raft has stopped");
                 return;
             }
         };
@@ -66,7 +66,7 @@ async fn bootstrap(store: &Store) {
     while store.snapshot().cluster.is_none() {
         match propose_bootstrap(store).await {
             Ok(()) | Err(Error::Refused(Refusal::Exists { .. })) => return,
-            Err(error) => backoff.wait("the cluster can't be made", &error).await,
+            Err(error) => backoff.wait("failed to create the cluster", &error).await,
         }
     }
 }

@@ -75,7 +75,7 @@ impl NodeWatch {
                 self.watched().liveness.stand_still(standing);
             }
             if let Err(error) = self.look(store).await {
-                backoff.wait("the states of nodes can't be changed", &error).await;
+                backoff.wait("failed to update node states", &error).await;
                 if error.is_full_disk() {
                     self.forgive();
                 }
@@ -217,7 +217,7 @@ mod tests {
         watch.start -= Duration::from_secs(3600);
         let down = vec![Command::SetNodeState { node, state: NodeState::Down }];
         assert_eq!(watch.marks(&state), down);
-        assert_eq!(watch.marks(&state), down, "not in the state yet");
+        assert_eq!(watch.marks(&state), down, "the command is repeated until it is applied");
         mark(&mut state, down);
         assert_eq!(watch.marks(&state), []);
         watch.heard(node);
@@ -259,7 +259,7 @@ mod tests {
         };
         // The new leader's clock may be off by a day.
         assert!(wait(world.now) > seconds(60) && wait(world.now.plus(day)) > seconds(60));
-        assert!(wait(world.now.plus(3 * day)) < seconds(30), "it waits for ever as long as once");
+        assert!(wait(world.now.plus(3 * day)) < seconds(30), "the longer lease must eventually stop applying");
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub async fn run(store: &Store) {
                     return;
                 }
             }
-            Err(error) => backoff.wait("the rotation of the CA cannot be ended", &error).await,
+            Err(error) => backoff.wait("failed to finish the CA rotation", &error).await,
         }
     }
 }
@@ -36,7 +36,7 @@ pub async fn run(store: &Store) {
 async fn finish(store: &Store) -> Result<(), Error> {
     if is_done(&store.snapshot())? {
         store.propose(vec![Command::FinishRotation]).await?;
-        tracing::info!("every node has a certificate of the new CA; the one before is trusted no more");
+        tracing::info!("CA rotation finished: every node has a new certificate, and the old CA is no longer trusted");
     }
     Ok(())
 }
@@ -64,10 +64,10 @@ mod tests {
             node.key = vec![1];
             state.nodes.insert(node.id, node);
         }
-        assert!(!is_done(&state).unwrap(), "one that is down would be shut out");
+        assert!(!is_done(&state).unwrap(), "finishing would lock out the node that is down");
         let late = state.nodes.get_mut(&NodeId::from_random(2)).unwrap();
         late.key.clear();
-        assert!(is_done(&state).unwrap(), "one that has left");
+        assert!(is_done(&state).unwrap(), "a node that has left is ignored");
         state.cluster_mut().identity.as_mut().unwrap().next = None;
         assert!(!is_done(&state).unwrap());
     }

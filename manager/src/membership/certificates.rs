@@ -60,7 +60,7 @@ impl MembershipApi {
     fn join(&self, role: NodeRole, request: &IssueRequest, key: Vec<u8>) -> Result<Grant, Status> {
         if role == NodeRole::Worker && self.throttle.try_spend(Account::Joins, 0).is_err() {
             // The middleware and the joining node retry on this code.
-            return Err(Status::unavailable("too many nodes are joining at once: try again"));
+            return Err(Status::unavailable("too many nodes are joining at the same time: try again"));
         }
         let availability = api::types::Availability::try_from(request.availability).map(Availability::from);
         let availability = availability.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -74,7 +74,7 @@ impl MembershipApi {
     /// Renews the certificate of the node that is calling, and records its new address.
     fn renew(&self, (node, caller): (NodeId, NodeRole), request: &IssueRequest, key: Vec<u8>) -> Result<Grant, Status> {
         if named(request)? != node {
-            return Err(Status::permission_denied("a node gets certificates for itself only"));
+            return Err(Status::permission_denied("a node can only request certificates for itself"));
         }
         if caller == NodeRole::Worker {
             self.throttle.admit_request(node, 0)?;
@@ -89,7 +89,7 @@ impl MembershipApi {
             return Ok(Grant { node, role: NodeRole::Worker, change: None });
         }
         if known.key != key {
-            return Err(Status::permission_denied("a node keeps its key when it renews its certificate"));
+            return Err(Status::permission_denied("a node must keep the same key when it renews its certificate"));
         }
         let (role, availability) = (known.spec.role, known.spec.availability);
         let moved = validate_move(&state, known, &request.address)?;
@@ -106,8 +106,7 @@ impl MembershipApi {
         let known = state.nodes.get(&node).filter(|known| is_signed && (known.key == key || known.agent_key == key));
         let known = known.ok_or_else(|| {
             Status::permission_denied(
-                "this node's certificate has ended, and the node is none of the cluster any more: run `orca swarm leave --force` there, and have \
-                 it join again",
+                "this node's certificate has expired and the node is no longer a cluster member: run `orca swarm leave --force` on it, then join again",
             )
         })?;
         self.throttle.admit_request(node, 0)?;
@@ -128,7 +127,7 @@ fn role_of(identity: &ClusterIdentity, secret: &[u8]) -> Result<NodeRole, Status
         (true, _) => Ok(NodeRole::Manager),
         (_, true) => Ok(NodeRole::Worker),
         _ => Err(Status::permission_denied(
-            "the join token is not valid (any more): was it rotated? `orca swarm join-token worker` on a manager prints the present one",
+            "the join token is not valid: was it rotated? Run `orca swarm join-token worker` on a manager to print the current token",
         )),
     }
 }

@@ -108,7 +108,7 @@ fn given_up(service: &Service, other: &Service, condition: DependencyCondition) 
     let waits = matches!(own.state, UpdateState::Updating | UpdateState::Paused) && its.started_at >= own.started_at;
     let fate = match its.state {
         state if state.is_paused() => "is paused",
-        state if state.is_back() => "was taken back",
+        state if state.is_back() => "was rolled back",
         _ => return None,
     };
     waits.then(|| format!("the update of {} {fate}", other.spec.key()))
@@ -122,27 +122,27 @@ fn judge_task(service: &Service, task: &Task, condition: DependencyCondition) ->
     let exited = || {
         Verdict::Hopeless(match code {
             Some(code) => format!("{key} exited with code {code}"),
-            None => format!("{key} has ended: {}", reason()),
+            None => format!("{key} terminated: {}", reason()),
         })
     };
     let waiting = |what: &str| Verdict::Waiting(format!("waiting for {key} to {what}"));
     if task.status.state == TaskState::Rejected {
-        return Verdict::Hopeless(format!("{key} was refused by its node: {}", reason()));
+        return Verdict::Hopeless(format!("{key} was rejected by its node: {}", reason()));
     }
     let ended = task.status.state.is_terminal();
     // The task did start, and it is about to be replaced.
     if task.status.state == TaskState::Failed && next_try(service, task).is_some() {
         return match condition {
             DependencyCondition::ServiceStarted => Verdict::Met,
-            _ => waiting("be replaced, as its health check has failed"),
+            _ => waiting("be replaced after failing its health check"),
         };
     }
     let never_ran = container.is_some_and(|container| !container.started_at.is_set());
     // The status of an orphaned task does not predict that of its replacement.
     if task.status.state == TaskState::Orphaned && (never_ran || container.is_none() || !is_started(condition)) {
         return match task.spec.container.restart.condition {
-            RestartCondition::No => Verdict::Hopeless(format!("{key} was on a node that is gone")),
-            _ => waiting("be taken over by another node"),
+            RestartCondition::No => Verdict::Hopeless(format!("{key} was on a node that is down")),
+            _ => waiting("be rescheduled on another node"),
         };
     }
     match condition {

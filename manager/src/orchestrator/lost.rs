@@ -56,11 +56,15 @@ pub enum Reason {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
-            Reason::Leased => write!(f, "what must not run twice may still run there")?,
-            Reason::Standstill => write!(f, "the daemon stands still while its machine answers, which may pass")?,
-            Reason::Many { lost, of } => write!(f, "{lost} of {of} nodes were lost at once, which may pass")?,
+            Reason::Leased => write!(f, "a singleton task may still be running on the node")?,
+            Reason::Standstill => {
+                write!(f, "the daemon is unresponsive but its machine is reachable, which may be temporary")?
+            }
+            Reason::Many { lost, of } => {
+                write!(f, "{lost} of {of} nodes were lost at the same time, which may be temporary")?
+            }
         }
-        write!(f, "; given up in {} s unless the node is heard", self.left.as_secs() + 1)
+        write!(f, "; rescheduling in {} s unless the node reconnects", self.left.as_secs() + 1)
     }
 }
 
@@ -215,15 +219,15 @@ mod tests {
     fn when_most_nodes_vanish_at_once_their_tasks_wait_a_while() {
         let seconds = Duration::from_secs;
         let (world, liveness) = vanished(2, seconds(5));
-        assert_eq!(give_up(&world.state, &liveness, seconds(5)).commands.len(), 1, "two of five are not most of them");
+        assert_eq!(give_up(&world.state, &liveness, seconds(5)).commands.len(), 1, "two of five is not a majority");
         let (world, liveness) = vanished(3, seconds(5));
         let lost = give_up(&world.state, &liveness, seconds(5));
         assert_eq!(lost.commands, []);
         let wait = lost.waiting.into_values().next().unwrap();
         assert_eq!(wait, Wait { left: seconds(25), reason: Reason::Many { lost: 3, of: 5 } });
-        let words = "3 of 5 nodes were lost at once, which may pass; given up in 26 s unless the node is heard";
+        let words = "3 of 5 nodes were lost at the same time, which may be temporary; rescheduling in 26 s unless the node reconnects";
         assert_eq!(wait.to_string(), words);
-        assert_eq!(give_up(&world.state, &liveness, seconds(30)).commands.len(), 1, "it does not wait for ever");
+        assert_eq!(give_up(&world.state, &liveness, seconds(30)).commands.len(), 1, "the delay is bounded");
     }
 
     #[test]

@@ -137,9 +137,9 @@ fn is_busy(
 /// Describes why a task failed.
 fn why(task: &Task) -> String {
     task.status.error.clone().unwrap_or_else(|| match &task.status.container {
-        Some(container) if container.health == Health::Unhealthy => "its health check fails".into(),
+        Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
         Some(container) if container.exit_code.is_some() => {
-            format!("it ended with code {}", container.exit_code.unwrap_or_default())
+            format!("it exited with code {}", container.exit_code.unwrap_or_default())
         }
         _ => format!("it is {}", task.status.state),
     })

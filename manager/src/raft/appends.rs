@@ -49,7 +49,10 @@ impl Appends {
             Err(status) if status.code() == Code::Unimplemented => return self.call(client, message).await,
             opened => opened?.into_inner(),
         };
-        let answer = answers.message().await?.ok_or_else(|| Status::unavailable("it has ended without an answer"))?;
+        let answer = answers
+            .message()
+            .await?
+            .ok_or_else(|| Status::unavailable("the append stream closed without a response"))?;
         *self = Self::Open(sender, Box::new(answers));
         Ok(answer)
     }

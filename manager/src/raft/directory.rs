@@ -88,7 +88,7 @@ mod tests {
         let directory = Directory::new(1);
         let address = |id| directory.address(id).map(|address| address.to_string());
         directory.hear(1, "10.0.0.9:1");
-        assert_eq!(address(1), None, "nobody has made it a manager");
+        assert_eq!(address(1), None, "non-members are ignored");
         directory.list(1, "10.0.0.1:1");
         assert_eq!(address(1).unwrap(), "10.0.0.1:1");
         directory.hear(1, "10.0.0.2:1");

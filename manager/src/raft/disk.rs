@@ -300,7 +300,7 @@ mod tests {
         assert_eq!([append(&disk, &entries[10..19]), append(&disk, &entries[19..])], [Durable::Intake; 2]);
         assert_eq!(all(&disk), entries[..10]);
         disk.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
-        assert_eq!(all(&disk), entries, "an orderly end leaves nothing in the intake");
+        assert_eq!(all(&disk), entries, "a clean shutdown leaves nothing in the WAL");
     }
 
     /// A manager that cannot reach its peers relies on the committed state, for example to issue its own certificate

@@ -152,14 +152,14 @@ pub async fn hand_over(raft: &OpenRaft, to: &[u64]) -> bool {
     let next = able.filter_map(|id| Some((lacks(&raft.metrics().borrow_watched(), id)?, id))).min();
     let Some((_, next)) = next.filter(|_| raft.is_leader()) else { return false };
     if let Err(error) = raft.trigger().transfer_leader(next).await {
-        tracing::warn!(%error, "the lead could not be handed over");
+        tracing::warn!(%error, "failed to transfer leadership");
         return false;
     }
-    tracing::info!(to = format!("{next:x}"), "the lead is handed over");
+    tracing::info!(to = format!("{next:x}"), "transferring leadership");
     let is_other = |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != own);
     let is_done = raft.wait(Some(HAND_OVER)).metrics(is_other, "another leader").await.is_ok();
     if !is_done {
-        tracing::warn!("no other manager has taken the lead over");
+        tracing::warn!("leadership transfer timed out");
     }
     is_done
 }

@@ -58,8 +58,7 @@ impl RaftKey {
             None if !has_log => Self::create(&path, joins),
             None => Err(Error::Key {
                 path,
-                reason: "it is missing, and the log beside it can't be read without it; restore it from a backup"
-                    .into(),
+                reason: "it is missing, and the raft log cannot be read without it; restore it from a backup".into(),
             }),
         }
     }
@@ -142,7 +141,7 @@ fn read(path: &Path) -> Result<Option<Content>, Error> {
     let unusable = |reason| Error::Key { path: path.into(), reason };
     let mode = fs::metadata(path).map_err(failed)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
-        return Err(unusable(format!("its mode is {mode:o}, others can read it; run chmod 600 on it")));
+        return Err(unusable(format!("its mode is {mode:o}, so other users can read it; run chmod 600 on it")));
     }
     parse(&text).map(Some).map_err(unusable)
 }
@@ -151,19 +150,19 @@ fn parse(text: &str) -> Result<Content, String> {
     let mut lines = text.lines();
     let first = lines.next().unwrap_or_default();
     if first != FIRST_LINE {
-        return Err(format!("its first line is not {FIRST_LINE:?}: it is damaged, or of a newer release"));
+        return Err(format!("its first line is not {FIRST_LINE:?}: it is corrupt, or was written by a newer release"));
     }
     let mut field = |name: &str| {
         let line = lines.next().unwrap_or_default();
         let value = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
-        value.ok_or_else(|| format!("it has no line {name:?} where one is expected; restore it from a backup"))
+        value.ok_or_else(|| format!("its {name:?} line is missing or out of order; restore it from a backup"))
     };
     let is_wrapped = match field("kind")? {
         "plain" => false,
         "wrapped" => true,
         kind => {
             return Err(format!(
-                "its kind is {kind:?}, which this release does not know; use the release that wrote it"
+                "its kind is {kind:?}, which this release does not support; use the release that wrote it"
             ));
         }
     };
@@ -225,7 +224,7 @@ mod tests {
         assert_eq!(load(Some(unlock(1))).unwrap().secret, made.secret);
         made.keep(dir.path(), None).unwrap();
         assert!(!RaftKey::is_wrapped_in(dir.path()).unwrap());
-        assert_eq!(load(Some(unlock(2))).unwrap().secret, made.secret, "a plain one needs none");
+        assert_eq!(load(Some(unlock(2))).unwrap().secret, made.secret, "a plain key ignores the unlock key");
     }
 
     /// `ORCA_BLESS=1` writes a golden file only if it is missing. A new format needs a new file.

@@ -90,7 +90,7 @@ pub async fn follow(raft: OpenRaft, directory: Arc<Directory>, leadership: watch
             },
         };
         if !goes_on {
-            leadership.send_replace(Leadership::Stopped { reason: "it was shut down".to_owned() });
+            leadership.send_replace(Leadership::Stopped { reason: "raft was shut down".to_owned() });
             return;
         }
     }

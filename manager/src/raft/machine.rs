@@ -64,7 +64,7 @@ impl Builder {
         let snapshots = self.snapshots.clone();
         // Encoding and fsync are slow for a large state and must not delay applying entries.
         let written = aside(move || snapshots.write(applied, &membership, &state())).await;
-        written.map_err(|error| Error::Stopped { reason: format!("writing a raft snapshot: {error}") })?
+        written.map_err(|error| Error::Stopped { reason: format!("failed to write a raft snapshot: {error}") })?
     }
 }
 
@@ -80,7 +80,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 }
                 // Returning an error would stop Raft permanently. Let the log grow without a snapshot for now.
                 Err(error) if error.is_full_disk() => {
-                    tracing::warn!(%error, "raft snapshot put off");
+                    tracing::warn!(%error, "raft snapshot postponed: disk is full");
                     Types::sleep(FULL_DISK_RETRY).await;
                 }
                 Err(error) => return Err(io::Error::other(error)),

@@ -109,8 +109,7 @@ impl Raft {
             .build()
             .map_err(|source| Error::Thread { name: "raft", source })?;
         let started = runtime.spawn(run(config.clone(), replica)).await;
-        let result =
-            started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("its start failed: {error}") }));
+        let result = started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("startup failed: {error}") }));
         match result {
             Ok((raft, log, snapshots, directory, key, leadership)) => {
                 let (rounds, going) = Rounds::new(raft.clone());
@@ -288,7 +287,7 @@ impl Raft {
     /// if the transfer succeeds and `DiskFull` otherwise.
     async fn no_room(&self, needed: u64) -> Error {
         if self.step_down().await {
-            tracing::warn!(path = %self.dir.display(), "the disk is full: another manager leads");
+            tracing::warn!(path = %self.dir.display(), "disk is full; transferred leadership to another manager");
             return Error::NotLeader;
         }
         Error::DiskFull { path: self.dir.clone(), free: free_bytes(&self.dir).unwrap_or(0), needed }
@@ -304,7 +303,7 @@ impl Raft {
     pub async fn shutdown(&self) {
         self.step_down().await;
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end cleanly");
+            tracing::warn!(%error, "failed to shut down raft cleanly");
         }
         self.log.close().await;
     }
@@ -334,7 +333,7 @@ impl Raft {
 }
 
 fn free_bytes(dir: &Path) -> Result<u64, Error> {
-    let stat = rustix::fs::statvfs(dir).map_err(|errno| Error::file("ask for the free space of", dir, errno.into()))?;
+    let stat = rustix::fs::statvfs(dir).map_err(|errno| Error::file("get the free space of", dir, errno.into()))?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
@@ -403,7 +402,7 @@ async fn run(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, E
 pub(super) fn make_dir(dir: &Path) -> Result<(), Error> {
     use std::os::unix::fs::DirBuilderExt;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|source| Error::file("make", dir, source))
+    made.map_err(|source| Error::file("create", dir, source))
 }
 
 /// Returns this manager's Raft ID, generating a random one on first start. Reusing an ID with an empty log would let

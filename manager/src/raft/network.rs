@@ -124,7 +124,7 @@ impl Peer {
         patience: Duration,
         call: impl FnOnce(RaftClient<Channel>, &'a mut Appends) -> F,
     ) -> Result<A, RPCError<Types>> {
-        let client = self.client().ok_or_else(|| Unreachable::from_string("its address is not known"))?;
+        let client = self.client().ok_or_else(|| Unreachable::from_string("peer address is unknown"))?;
         let answer = match tokio::time::timeout(patience, call(client, &mut self.appends)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unavailable => {
@@ -134,7 +134,7 @@ impl Peer {
                 tracing::warn!(
                     manager = format!("{:x}", self.target),
                     reason = status.message(),
-                    "another manager refuses"
+                    "raft request rejected by another manager"
                 );
                 return Err(Unreachable::from_string(status.message()).into());
             }
@@ -223,7 +223,7 @@ impl RaftNetworkV2<Types> for Peer {
                 Ok(answer) => answer.try_into().map_err(|flaw: crate::error::RecordFlaw| unreachable(flaw.to_string())),
                 Err(error) => Err(unreachable(error.to_string())),
             },
-            () = stands_still(left, option.hard_ttl()) => Err(unreachable("it takes no more of a raft snapshot".into())),
+            () = stands_still(left, option.hard_ttl()) => Err(unreachable("raft snapshot transfer stalled".into())),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }

@@ -74,7 +74,7 @@ pub async fn refound(
         let id = member_id(&log, &path, node).await?;
         let vote = log.read_vote().await.map_err(failed(&path))?;
         let last = log.get_log_state().await.map_err(failed(&path))?.last_log_id;
-        let nothing = || Error::Stopped { reason: "this manager has nothing of the cluster's state".into() };
+        let nothing = || Error::Stopped { reason: "this manager has no cluster state".into() };
         let last = last.ok_or_else(nothing)?;
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
         let leader_id = LeaderId::new(term, id);
@@ -88,7 +88,8 @@ pub async fn refound(
         log.save_vote(&Vote { leader_id, committed: true }).await.map_err(failed(&path))?;
         let (done, flushed) = Types::oneshot();
         log.append(entries, IOFlushed::signal(done)).await.map_err(failed(&path))?;
-        let flushed = flushed.await.map_err(|_| Error::Stopped { reason: "the raft log's writer has ended".into() })?;
+        let flushed =
+            flushed.await.map_err(|_| Error::Stopped { reason: "the raft log's writer has stopped".into() })?;
         flushed.map_err(failed(&path))
     };
     let written = written.await;

@@ -123,7 +123,7 @@ impl EntryRecord {
             Some(PayloadRecord::Proposal(bytes)) => Payload::Normal(Proposal(bytes.into())),
             Some(PayloadRecord::Membership(membership)) => Payload::Membership(membership.try_into()?),
             // An entry type from a newer release. Skipping it would make the managers' states diverge.
-            None => return Err(RecordFlaw::Content("an entry of a kind that this release does not know".into())),
+            None => return Err(RecordFlaw::Content("entry type is not supported by this release".into())),
         };
         Ok(Entry { log_id: LogId { leader_id: LeaderId::new(term, leader), index }, payload })
     }

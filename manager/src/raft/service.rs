@@ -56,7 +56,7 @@ impl PeerApi {
         let RaftMessage { format, target, body, sender, address, level: _ } = message;
         check(format).map_err(Status::failed_precondition)?;
         if target != *self.raft.node_id() {
-            return Err(Status::not_found(format!("here is not manager {target:x}")));
+            return Err(Status::not_found(format!("this node is not manager {target:x}")));
         }
         self.directory.hear(sender, &address);
         Ok(body)
@@ -125,22 +125,22 @@ impl RaftApi for PeerApi {
 
     async fn snapshot(&self, request: Request<Streaming<RaftMessage>>) -> Result<Response<RaftMessage>, Status> {
         let mut stream = request.into_inner();
-        let head = stream.message().await?.ok_or_else(|| invalid("a raft snapshot without a beginning"))?;
+        let head = stream.message().await?.ok_or_else(|| invalid("raft snapshot has no header"))?;
         let head: SnapshotMessage = record::decode(&self.body(head)?).map_err(invalid)?;
         let length = head.length;
         if length > STATE_MAX {
-            return Err(invalid(format!("a state of {length} bytes")));
+            return Err(invalid(format!("raft snapshot is too large: {length} bytes")));
         }
         let (vote, meta) = head.open().map_err(invalid)?;
         let mut state = Vec::new();
         while let Some(chunk) = stream.message().await? {
             state.extend(self.body(chunk)?);
             if state.len() as u64 > length {
-                return Err(invalid("a raft snapshot is longer than it said"));
+                return Err(invalid("raft snapshot is longer than its declared length"));
             }
         }
         if state.len() as u64 != length {
-            return Err(invalid("a raft snapshot ended early"));
+            return Err(invalid("raft snapshot is truncated"));
         }
         let (snapshots, of) = (self.snapshots.clone(), meta.clone());
         let received = tokio::task::spawn_blocking(move || snapshots.receive(&of, &state)).await;

@@ -177,7 +177,7 @@ impl SnapshotFile {
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic).map_err(|error| self.cut(error))?;
         if magic != *MAGIC {
-            return Err(self.flaw(RecordFlaw::Content("it does not begin as a raft snapshot does".into())));
+            return Err(self.flaw(RecordFlaw::Content("missing raft snapshot magic number".into())));
         }
         let sealed = self.record(&mut input)?.ok_or_else(|| self.flaw(RecordFlaw::Truncated))?;
         let plain = self.sealer.open(Place::SnapshotHeader, &sealed).map_err(|flaw| self.flaw(flaw))?;
@@ -195,7 +195,7 @@ impl SnapshotFile {
         input.read_exact(&mut length[first..]).map_err(|error| self.cut(error))?;
         let length = u32::from_le_bytes(length) as usize;
         if length > LONGEST_RECORD {
-            return Err(self.flaw(RecordFlaw::Content(format!("a chunk of {length} bytes"))));
+            return Err(self.flaw(RecordFlaw::Content(format!("chunk of {length} bytes is too large"))));
         }
         let mut record = vec![0; length];
         input.read_exact(&mut record).map_err(|error| self.cut(error))?;

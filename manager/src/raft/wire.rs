@@ -131,7 +131,7 @@ impl TryFrom<AppendAnswer> for AppendEntriesResponse<Types> {
             Some(AppendOutcome::Partial(Position { at })) => Self::PartialSuccess(log_id(at)),
             Some(AppendOutcome::Conflict(_)) => Self::Conflict,
             Some(AppendOutcome::Higher(vote)) => Self::HigherVote(vote.into()),
-            None => return Err(RecordFlaw::Content("an answer of a kind that this release does not know".into())),
+            None => return Err(RecordFlaw::Content("response type is not supported by this release".into())),
         })
     }
 }

@@ -90,7 +90,7 @@ fn write_patiently(disk: &Disk, batch: &[Write]) -> Result<Durable, Error> {
             return Err(error);
         }
         if !disk.full.send_replace(true) {
-            tracing::error!(%error, "the raft log waits for room on its disk");
+            tracing::error!(%error, "cannot write the raft log: waiting for free disk space");
         }
         std::thread::sleep(FULL_DISK_RETRY);
         match disk.reopen() {

@@ -36,7 +36,7 @@ impl<K: Unpin> http_body::Body for Guarded<K> {
         let Some(Err(error)) = frame else { return Poll::Ready(frame) };
         self.done = true;
         // A stream that ends without a gRPC status gives the client no reason.
-        let lost = format!("the connection to {} broke off: {}", self.origin, error.message());
+        let lost = format!("lost connection to {}: {}", self.origin, error.message());
         Poll::Ready(Some(last(&Status::aborted(lost))))
     }
 
@@ -95,7 +95,7 @@ mod tests {
         let inner = Body::new(StreamBody::new(futures::stream::iter(frames)));
         let body = guarded(inner, "node host2".into(), ()).collect().await.unwrap();
         let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
-        assert!(status.message().contains("node host2 broke off: cut"), "{status:?}");
+        assert!(status.message().contains("lost connection to node host2: cut"), "{status:?}");
         assert_eq!(body.to_bytes(), "x");
     }
 }

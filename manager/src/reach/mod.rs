@@ -155,7 +155,7 @@ impl Reach {
         let name = self.name_of(node)?;
         request.headers_mut().remove(NODE);
         let line = self.line(node, &name, LOGS.contains(&request.uri().path()))?;
-        let broken = |reason: String| Status::aborted(format!("the connection to node {name} broke off: {reason}"));
+        let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = line.opened.clone().await?.channel;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(error.to_string()))?;
         let answer = channel.call(request).await.map_err(|error| broken(error.to_string()))?;
@@ -170,7 +170,7 @@ impl Reach {
     fn name_of(&self, node: NodeId) -> Result<String, Status> {
         let state = self.store.snapshot();
         let known = state.nodes.get(&node);
-        let known = known.ok_or_else(|| Status::failed_precondition(format!("there is no node {node} any more")))?;
+        let known = known.ok_or_else(|| Status::failed_precondition(format!("node {node} no longer exists")))?;
         let name = match known.description.hostname.as_str() {
             "" => node.to_string(),
             name => name.to_owned(),
@@ -184,7 +184,7 @@ impl Reach {
     fn turn(&self, node: NodeId, name: &str) -> Result<[OwnedSemaphorePermit; 2], Status> {
         let full = |_| {
             Status::resource_exhausted(format!(
-                "too much goes on with node {name} or with all nodes ({TO_ONE} and {AT_ONCE} calls at once): try again later"
+                "too many concurrent requests to node {name} (limits: {TO_ONE} connections per node, {AT_ONCE} in total): try again later"
             ))
         };
         let own = {
@@ -219,11 +219,11 @@ impl Reach {
 
     async fn open(&self, node: NodeId, name: &str, windows: (u32, u32)) -> Result<Opened, Status> {
         let mut ticket = Ticket::default();
-        SystemRandom::new().fill(&mut ticket).map_err(|_| Status::internal("the system has no random numbers"))?;
+        SystemRandom::new().fill(&mut ticket).map_err(|_| Status::internal("failed to generate random bytes"))?;
         let (answer, answered) = oneshot::channel();
         self.waiting().insert(ticket, Waiting { node, answer });
         let _waits = Waits { reach: self, ticket };
-        let silent = || Status::failed_precondition(format!("node {name} does not answer"));
+        let silent = || Status::failed_precondition(format!("node {name} is not responding"));
         let opened = async {
             let session = self.session(node, name).await?;
             let call = ManagerMessage { message: Some(ToAgent::Call(Call { ticket: ticket.to_vec() })) };
@@ -245,7 +245,7 @@ impl Reach {
         let mut sessions = self.sessions.subscribe();
         let found = sessions.wait_for(|sessions| sessions.contains_key(&node)).await;
         let session = found.ok().and_then(|sessions| sessions.get(&node).and_then(|(_, session)| session.clone()));
-        let old = "is of an older release, which is not reached through managers: upgrade it";
+        let old = "runs an older release that cannot be reached through a manager: upgrade the node";
         session.ok_or_else(|| Status::failed_precondition(format!("node {name} {old}")))
     }
 
@@ -269,12 +269,12 @@ impl Reach {
     /// # Errors
     /// Fails if no call is waiting for the ticket, or if the ticket was issued to a different node.
     pub fn admit(&self, from: Option<NodeId>, ticket: &[u8], incoming: Streaming<Piece>) -> Result<Pieces, Status> {
-        let unknown = || Status::not_found("nobody waits for this connection (any more)");
+        let unknown = || Status::not_found("unknown or expired tunnel ticket");
         let Waiting { node, answer } = match self.waiting().entry(Ticket::try_from(ticket).map_err(|_| unknown())?) {
             Entry::Vacant(_) => return Err(unknown()),
             // The ticket stays valid for the node that it was issued to.
             Entry::Occupied(entry) if from.is_some_and(|from| from != entry.get().node) => {
-                return Err(Status::permission_denied("the ticket is another node's"));
+                return Err(Status::permission_denied("the tunnel ticket was issued to another node"));
             }
             Entry::Occupied(entry) => entry.remove(),
         };
@@ -297,10 +297,10 @@ impl Reach {
 }
 
 fn down(name: &str) -> Status {
-    Status::failed_precondition(format!("node {name} is down: what runs there cannot be reached until it is back"))
+    Status::failed_precondition(format!("node {name} is down: its containers are unreachable until the node is back"))
 }
 
 /// Wraps a response forwarded from the leader, so that a lost connection ends it with a descriptive status.
 pub fn from_manager(answer: Response<Body>, leader: &str, channel: Channel) -> Response<Body> {
-    answer.map(|inner| body::guarded(inner, format!("the manager that leads ({leader})"), Some(channel)))
+    answer.map(|inner| body::guarded(inner, format!("the leader ({leader})"), Some(channel)))
 }

@@ -26,16 +26,16 @@ pub fn unallocated<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
 pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>, own: usize) -> Option<String> {
     let service = state.services.get(&task.service);
     let placement = service.map(|service| &service.spec.placement);
-    let (Some(node), Some(free)) = (state.nodes.get(&node), free) else { return Some("unknown".into()) };
+    let (Some(node), Some(free)) = (state.nodes.get(&node), free) else { return Some("unknown node".into()) };
     if placement.and_then(|placement| placement.node).is_some_and(|pinned| pinned != node.id) {
-        return Some("not the node where the project was brought up".into());
+        return Some("project is pinned to another node".into());
     }
     let availability = placement.map_or(node.spec.availability, |placement| placement.availability(node));
     if availability != Availability::Active {
-        return Some(format!("set to {availability}"));
+        return Some(format!("availability is {availability}"));
     }
     match node.state {
-        NodeState::Unknown => return Some("not heard of since this manager began".into()),
+        NodeState::Unknown => return Some("no heartbeat since this manager started".into()),
         NodeState::Down => return Some("down".into()),
         NodeState::Ready => {}
     }
@@ -44,17 +44,17 @@ pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>
     }
     if let Some(placement) = placement.filter(|placement| !placement.runs_on(node)) {
         let (os, architecture) = (&node.description.os, &node.description.architecture);
-        return Some(format!("its image is for {}, not for {os}/{architecture}", placement.platforms.join(", ")));
+        return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
     let most = placement.map_or(0, |placement| placement.max_replicas) as usize;
     if most > 0 && own >= most && task.bound.is_none() {
-        return Some(format!("has the most tasks of the service that a node may have, {most}"));
+        return Some(format!("max replicas per node ({most}) reached"));
     }
     free.lacks(task)
         .map(|what| format!("not enough {what} left for the reservation"))
         .or_else(|| {
             let port = free.taken_port(service)?;
-            Some(format!("port {}/{} of the host is taken", port.published.unwrap_or_default(), port.protocol))
+            Some(format!("host port {}/{} is already in use", port.published.unwrap_or_default(), port.protocol))
         })
         .or_else(|| without_addresses(state, task, node.id))
         .or_else(|| overlap(state, task, node))
@@ -73,8 +73,7 @@ fn overlap(state: &State, task: &Task, node: &Node) -> Option<String> {
         // A macvlan or ipvlan network is expected to share its parent interface's subnet.
         (!network.spec.is_elsewhere()).then(|| {
             format!(
-                "subnet {subnet} of network {} overlaps with {other}, which the node has already ({holder}); make the \
-                 network anew, or give it another subnet",
+                "subnet {subnet} of network {} overlaps with {other}, which is in use on the node ({holder}); recreate the network or choose another subnet",
                 network.spec.name
             )
         })

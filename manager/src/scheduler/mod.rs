@@ -192,22 +192,20 @@ impl<'a, 'b> Group<'a, 'b> {
                 None if self.nodes.free.is_empty() => explain(&self.reasons),
                 None => format!("network {network} has no subnet yet"),
                 Some(pools) => format!(
-                    "network {network} has no subnet, and none is left of the cluster's ({pools}): remove networks that nobody uses, \
-                     or give it a subnet of its own"
+                    "network {network} has no subnet because the cluster's address pools are exhausted ({pools}): remove unused networks or specify a subnet"
                 ),
             });
         }
         let service = self.nodes.state.services.get(&task.service);
         if let Some(network) = service.and_then(|service| without_address(self.nodes.state, service)) {
             return Err(format!(
-                "network {} has no address left for the service: give the network a larger subnet, or the service \
-                 `endpoint_mode: dnsrr`",
+                "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",
                 network.spec.name
             ));
         }
         let found = match (task.bound, self.preferences) {
             (Some(node), _) => match self.refusal(task, node) {
-                Some(reason) => return Err(format!("its node does not fit: {reason}")),
+                Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
                 None => Some(node),
             },
             (None, []) => {
@@ -336,7 +334,7 @@ fn explain(reasons: &BTreeMap<String, usize>) -> String {
         1 => format!("1 node: {reason}"),
         _ => format!("{count} nodes: {reason}"),
     };
-    format!("no node fits ({})", reasons.iter().map(part).collect::<Vec<_>>().join("; "))
+    format!("no suitable node ({})", reasons.iter().map(part).collect::<Vec<_>>().join("; "))
 }
 
 #[cfg(test)]

@@ -98,10 +98,10 @@ mod tests {
         let mut world = crowded();
         let service = world.service("web").clone();
         world.finish();
-        assert_eq!(spread(&world), [3, 3, 0], "nobody has asked for it");
+        assert_eq!(spread(&world), [3, 3, 0], "no rebalance was requested");
         world.take([Command::SetRebalance { service: service.id, on: true, seen: service.meta.version }]);
         world.settle();
-        assert_eq!(world.live("web").len(), 7, "the next one begins before the one that it replaces ends");
+        assert_eq!(world.live("web").len(), 7, "the replacement starts before the old task stops");
         world.finish();
         assert_eq!(spread(&world), [2, 2, 2]);
         assert!(!world.service("web").rebalances);

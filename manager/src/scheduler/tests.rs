@@ -28,7 +28,7 @@ fn tasks_spread_over_the_nodes() {
     world.take([Command::RegisterNode { node: node(4), description: NodeDescription::default() }]);
     world.up(stack([ServiceSpec { mode: replicas(9), ..service("web") }])).unwrap();
     world.settle();
-    assert_eq!(counts(&world)[&node(4)], 2, "new tasks go where there is least to do");
+    assert_eq!(counts(&world)[&node(4)], 2, "new tasks go to the least loaded node");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
     services.push(of("second", "shop@1"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
-    assert_eq!(world.task("second").node, Some(node(1)), "as much to do counts as much");
+    assert_eq!(world.task("second").node, Some(node(1)), "the image only offsets one task, so the nodes tie");
     services.push(of("third", "other"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
@@ -76,8 +76,12 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
     services.push(of("fourth", "shop@1"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
-    assert_eq!(world.task("fourth").node, Some(node(1)), "of those with one task each the first that has it");
-    assert!(counts(&world).into_values().all(|count| count <= 2), "and nothing crowds there");
+    assert_eq!(
+        world.task("fourth").node,
+        Some(node(1)),
+        "among nodes with one task each, the first with the image wins"
+    );
+    assert!(counts(&world).into_values().all(|count| count <= 2), "tasks do not crowd onto nodes with the image");
     // The node that built an image has it before any task runs there.
     let digest = "ab".repeat(32);
     let description = NodeDescription { images: [digest[..12].to_owned()].into(), ..crate::world::description() };
@@ -114,7 +118,7 @@ fn a_pinned_service_stays_where_it_is_pinned() {
     db.placement.node = Some(node(2));
     world.up(stack([db])).unwrap();
     world.settle();
-    let expected = "no node fits (1 node: down; 2 nodes: not the node where the project was brought up)";
+    let expected = "no suitable node (1 node: down; 2 nodes: project is pinned to another node)";
     assert_eq!(reason(&world), expected);
 }
 
@@ -126,12 +130,12 @@ fn reservations_are_kept() {
     world.up(stack([web.clone()])).unwrap();
     world.settle();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2]);
-    assert_eq!(reason(&world), "no node fits (2 nodes: not enough CPU left for the reservation)");
+    assert_eq!(reason(&world), "no suitable node (2 nodes: not enough CPU left for the reservation)");
     let mut db = service("db");
     db.container.resources.reservations.memory = 9_000_000_000;
     world.up_with(stack([db]), |apply| apply.remove_orphans = true).unwrap();
     world.converge();
-    assert_eq!(reason(&world), "no node fits (2 nodes: not enough memory left for the reservation)");
+    assert_eq!(reason(&world), "no suitable node (2 nodes: not enough memory left for the reservation)");
 }
 
 #[test]
@@ -143,7 +147,7 @@ fn nodes_that_are_not_there_are_named_as_such() {
     world.take([Command::RegisterNode { node: node(1), description: NodeDescription::default() }]);
     world.take([Command::SetNodeState { node: node(1), state: NodeState::Unknown }]);
     world.settle();
-    assert_eq!(reason(&world), "no node fits (1 node: not heard of since this manager began)");
+    assert_eq!(reason(&world), "no suitable node (1 node: no heartbeat since this manager started)");
     world.take([Command::SetNodeState { node: node(1), state: NodeState::Ready }]);
     world.converge();
     assert_eq!(world.task("web").status.state, TaskState::Running);
@@ -164,8 +168,8 @@ fn a_node_needs_addresses_of_the_tasks_networks() {
     app.services.push(pinned("b", 2));
     world.up(app).unwrap();
     world.settle();
-    let why = "no node fits (1 node: network shop_default has no addresses left; give it a larger subnet; \
-               1 node: not the node where the project was brought up)";
+    let why = "no suitable node (1 node: network shop_default has no addresses left; give it a larger subnet; \
+               1 node: project is pinned to another node)";
     assert_eq!(reason(&world), why);
 }
 
@@ -180,7 +184,7 @@ fn a_network_without_a_subnet_says_which_pool_is_exhausted() {
     let why = reason(&world);
     assert!(
         why.starts_with(
-            "network shop_default has no subnet, and none is left of the cluster's (10.9.0.0/24 in parts of /24)"
+            "network shop_default has no subnet because the cluster's address pools are exhausted (10.9.0.0/24 split into /24 subnets)"
         ),
         "{why}"
     );
@@ -221,7 +225,7 @@ fn constraints_hold_and_are_named() {
         .collect();
     world.up(stack([db])).unwrap();
     world.settle();
-    assert_eq!(reason(&world), "no node fits (3 nodes: constraint node.role==worker not met)");
+    assert_eq!(reason(&world), "no suitable node (3 nodes: constraint node.role==worker not met)");
 }
 
 #[test]
@@ -232,7 +236,7 @@ fn a_node_has_no_more_tasks_of_a_service_than_it_may() {
     world.up(stack([web])).unwrap();
     world.settle();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2]);
-    assert!(reason(&world).contains("2 nodes: has the most tasks of the service that a node may have, 2"));
+    assert!(reason(&world).contains("2 nodes: max replicas per node (2) reached"));
 }
 
 #[test]
@@ -259,14 +263,14 @@ fn generic_resources_and_ports_of_the_host_are_counted() {
     world.up(stack([web])).unwrap();
     world.settle();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [0, 1]);
-    assert_eq!(reason(&world), "no node fits (2 nodes: not enough gpu left for the reservation)");
+    assert_eq!(reason(&world), "no suitable node (2 nodes: not enough gpu left for the reservation)");
     let mut world = World::new(2);
     let mut web = ServiceSpec { mode: replicas(3), ..service("web") };
     web.ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..crate::world::port(Some(80)) }];
     world.up(stack([web])).unwrap();
     world.settle();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [1, 1]);
-    assert_eq!(reason(&world), "no node fits (2 nodes: port 80/tcp of the host is taken)");
+    assert_eq!(reason(&world), "no suitable node (2 nodes: host port 80/tcp is already in use)");
 }
 
 /// Makes the named volume `shop_data` the service's only mount.
@@ -301,7 +305,7 @@ fn tasks_follow_their_volumes() {
     world.take([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
     world.settle();
     assert_eq!(world.live("db")[0].node, None);
-    assert_eq!(reason(&world), "no node fits (1 node: down; 2 nodes: volume shop_data is on three)");
+    assert_eq!(reason(&world), "no suitable node (1 node: down; 2 nodes: volume shop_data is on three)");
     // A service with more replicas gets a separate volume on each of its nodes.
     world.take([Command::SetNodeState { node: node(3), state: NodeState::Ready }]);
     world.finish();
@@ -327,7 +331,7 @@ fn a_node_must_be_of_a_platform_that_the_image_is_for() {
     world.up(stack([of("web", "linux/arm64"), of("db", "linux/s390x")])).unwrap();
     world.settle();
     assert_eq!(world.task("web").node, Some(node(2)));
-    let expected = "no node fits (1 node: its image is for linux/s390x, not for linux/aarch64; \
-                    1 node: its image is for linux/s390x, not for linux/x86_64)";
+    let expected = "no suitable node (1 node: image supports linux/s390x, not linux/aarch64; \
+                    1 node: image supports linux/s390x, not linux/x86_64)";
     assert_eq!(reason(&world), expected);
 }

@@ -46,7 +46,7 @@ impl Entry {
 /// `expected_version` is the version of the object that the command was based on. The command is rejected as stale if
 /// the object has changed since.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(clippy::large_enum_variant, reason = "nodes register seldom, and commands are moved little")]
+#[allow(clippy::large_enum_variant, reason = "nodes rarely register, and commands are rarely moved")]
 pub enum Command {
     /// Creates the cluster and the `bridge` network for standalone containers.
     Bootstrap {

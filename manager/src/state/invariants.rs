@@ -23,7 +23,7 @@ fn indexes(state: &State) -> Result<(), String> {
     for task in state.tasks.values() {
         again.add_task(task.id, &index::Position::of(task));
         if !state.services.contains_key(&task.service) {
-            return Err(format!("task {} is of a service that is gone", task.id));
+            return Err(format!("task {} belongs to a service that does not exist", task.id));
         }
     }
     for service in state.services.values() {
@@ -31,9 +31,11 @@ fn indexes(state: &State) -> Result<(), String> {
     }
     let Index { networks_by_name, secrets_by_name, configs_by_name, .. } = state.index.clone();
     if state.index != (Index { networks_by_name, secrets_by_name, configs_by_name, ..again }) {
-        return Err("the indexes of tasks and services differ from these".into());
+        return Err("the task and service indexes do not match the objects".into());
     }
-    let names = |name: &String, found: bool| if found { Ok(()) } else { Err(format!("the name {name} leads nowhere")) };
+    let names = |name: &String, found: bool| {
+        if found { Ok(()) } else { Err(format!("the name index has no matching entry for {name}")) }
+    };
     for network in state.networks.values() {
         names(&network.spec.name, state.index.networks_by_name.get(&network.spec.name) == Some(&network.id))?;
     }
@@ -50,7 +52,7 @@ fn indexes(state: &State) -> Result<(), String> {
         (state.configs.values().filter(|config| !config.superseded).count(), state.index.configs_by_name.len()),
     ];
     if lengths.iter().any(|(objects, names)| objects != names) {
-        return Err("an index of names has another length than its objects".into());
+        return Err("a name index has a different length than its object map".into());
     }
     Ok(())
 }
@@ -67,7 +69,7 @@ fn few_live_tasks_per_place(state: &State) -> Result<(), String> {
             return Err(format!("{:?} of service {} has {count} tasks", task.place(), task.service));
         }
         if task.bound.is_some() && task.node.is_some_and(|node| task.bound != Some(node)) {
-            return Err(format!("task {} is bound to another node than it runs on", task.id));
+            return Err(format!("task {} runs on a different node than it is pinned to", task.id));
         }
     }
     Ok(())

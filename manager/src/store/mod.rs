@@ -163,7 +163,7 @@ impl Store {
         let result = match self.raft.propose(entry).await {
             Ok(Reply::Applied(applied)) => Ok(*applied),
             Ok(Reply::Refused(refusal)) => Err(refusal.into()),
-            Ok(Reply::Nothing) => Err(Error::Stopped { reason: "raft gave no answer to a proposal".into() }),
+            Ok(Reply::Nothing) => Err(Error::Stopped { reason: "raft returned no result for a proposal".into() }),
             Err(error) => Err(error),
         };
         self.proposals.count(&result, begin.elapsed());

@@ -103,21 +103,22 @@ impl SyslogOptions {
             "syslog-address" => self.server = server(value).map_err(refuse)?,
             "syslog-facility" => {
                 let facility = facility(value);
-                self.facility = facility.ok_or_else(|| refuse("give a name such as daemon or local0".into()))?;
+                self.facility =
+                    facility.ok_or_else(|| refuse("expected a facility such as daemon or local0".into()))?;
             }
             "syslog-format" => {
                 self.format = match value {
                     "rfc3164" => SyslogFormat::Rfc3164,
                     "rfc5424" => SyslogFormat::Rfc5424,
                     "rfc5424micro" => SyslogFormat::Rfc5424Micro,
-                    _ => return Err(refuse("give rfc3164, rfc5424 or rfc5424micro".into())),
+                    _ => return Err(refuse("expected rfc3164, rfc5424 or rfc5424micro".into())),
                 };
             }
             "syslog-tls-ca-cert" => self.tls.ca = Some(file(value).map_err(refuse)?),
             "syslog-tls-cert" => self.tls.cert = Some(file(value).map_err(refuse)?),
             "syslog-tls-key" => self.tls.key = Some(file(value).map_err(refuse)?),
             "syslog-tls-skip-verify" => {
-                self.tls.skip_verify = super::boolean(value).ok_or_else(|| refuse("give true or false".into()))?;
+                self.tls.skip_verify = super::boolean(value).ok_or_else(|| refuse("expected true or false".into()))?;
             }
             _ => return Err(LogError::Option { driver: "syslog", option: option.to_owned() }),
         }
@@ -135,27 +136,27 @@ impl SyslogOptions {
             ("syslog-tls-skip-verify", *skip_verify),
         ];
         if !is_tls && let Some((option, _)) = given.into_iter().find(|(_, given)| *given) {
-            return Some((option, "it is for a syslog-address with tcp+tls://"));
+            return Some((option, "requires a syslog-address with tcp+tls://"));
         }
         match (cert, key) {
-            (Some(_), None) => Some(("syslog-tls-cert", "it needs syslog-tls-key")),
-            (None, Some(_)) => Some(("syslog-tls-key", "it needs syslog-tls-cert")),
+            (Some(_), None) => Some(("syslog-tls-cert", "requires syslog-tls-key")),
+            (None, Some(_)) => Some(("syslog-tls-key", "requires syslog-tls-cert")),
             _ => None,
         }
     }
 }
 
 fn file(text: &str) -> Result<PathBuf, String> {
-    if text.starts_with('/') { Ok(text.into()) } else { Err("give an absolute path".into()) }
+    if text.starts_with('/') { Ok(text.into()) } else { Err("expected an absolute path".into()) }
 }
 
 fn server(text: &str) -> Result<SyslogServer, String> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return Err(
-            "give udp://HOST:PORT, tcp://HOST:PORT, tcp+tls://HOST:PORT, unix:///PATH or unixgram:///PATH".into()
+            "expected udp://HOST:PORT, tcp://HOST:PORT, tcp+tls://HOST:PORT, unix:///PATH or unixgram:///PATH".into()
         );
     };
-    let path = || if rest.starts_with('/') { Ok(rest.to_owned()) } else { Err("give an absolute path".to_owned()) };
+    let path = || if rest.starts_with('/') { Ok(rest.to_owned()) } else { Err("expected an absolute path".to_owned()) };
     let remote = |transport| {
         let (host, port) = host_and_port(rest)?;
         Ok(SyslogServer::Remote { transport, host, port })
@@ -166,7 +167,7 @@ fn server(text: &str) -> Result<SyslogServer, String> {
         "udp" => remote(SyslogTransport::Udp),
         "tcp" => remote(SyslogTransport::Tcp),
         "tcp+tls" => remote(SyslogTransport::Tls),
-        _ => Err(format!("{scheme:?} is not one of udp, tcp, tcp+tls, unix and unixgram")),
+        _ => Err(format!("unsupported scheme {scheme:?}: expected udp, tcp, tcp+tls, unix or unixgram")),
     }
 }
 
@@ -178,7 +179,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), String> {
         return Ok((address.to_string(), PORT));
     }
     let (host, port) = match text.split_once(':') {
-        Some((host, port)) => (host, port.parse().map_err(|_| format!("{port:?} is no port"))?),
+        Some((host, port)) => (host, port.parse().map_err(|_| format!("invalid port {port:?}"))?),
         None => (text, PORT),
     };
     let is_name = |part: &str| {
@@ -186,7 +187,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), String> {
     };
     let name = host.strip_suffix('.').unwrap_or(host);
     if name.len() > 253 || !name.split('.').all(is_name) {
-        return Err("give the name or the address of a host, with or without :PORT".into());
+        return Err("expected a hostname or IP address, optionally followed by :PORT".into());
     }
     Ok((host.to_owned(), port))
 }

@@ -47,7 +47,7 @@ pub enum FrameError {
     #[error("a frame has no kind byte")]
     Empty,
     /// The kind byte is not a known [`Kind`].
-    #[error("frame kind {0} is unknown; the other side speaks a newer protocol")]
+    #[error("unknown frame kind {0}; the peer uses a newer protocol version")]
     UnknownKind(u8),
 }
 

@@ -129,7 +129,7 @@ mod tests {
     fn every_kind_of_record_is_what_another_implementation_reads() {
         let of = |name: &str, kind| answer(&asks(name, kind, None), 2, Transport::Udp);
         let response = of("wEb.Net.", RecordType::A);
-        assert_eq!(response.queries[0].name().to_string(), "wEb.Net.", "as it was asked");
+        assert_eq!(response.queries[0].name().to_string(), "wEb.Net.", "the query name keeps its case");
         assert_eq!(response.answers[0].name.to_string(), "wEb.Net.");
         assert_eq!(response.answers[1].data.ip_addr(), Some([10, 1, 0, 1].into()));
         let response = of("1.0.1.10.in-addr.arpa.", RecordType::PTR);

@@ -40,8 +40,8 @@ pub(super) async fn ask(servers: &[SocketAddr], question: &[u8], transport: Tran
         match timeout(PATIENCE, asked).await {
             Ok(Ok(answer)) if is_failure(&answer) => last = Some(answer),
             Ok(Ok(answer)) => return Some(answer),
-            Ok(Err(error)) => tracing::debug!(%server, %error, "a name server cannot be asked"),
-            Err(_) => tracing::debug!(%server, "a name server does not answer"),
+            Ok(Err(error)) => tracing::debug!(%server, %error, "failed to query an upstream DNS server"),
+            Err(_) => tracing::debug!(%server, "upstream DNS server timed out"),
         }
     }
     last
@@ -78,7 +78,7 @@ async fn ask_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let mut answer = vec![0; length.into()];
     stream.read_exact(&mut answer).await?;
     if !answers(&answer, question) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is to another question"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "DNS response does not match the query"));
     }
     Ok(answer)
 }
@@ -135,8 +135,12 @@ mod tests {
             runtime.block_on(ask(&servers, question, Transport::Udp)).map(|answer| answer[3])
         };
         assert_eq!(told(&[Code::Refused, Code::ServFail, Code::NoError]), Some(Code::NoError as u8));
-        assert_eq!(told(&[Code::NxDomain, Code::NoError]), Some(Code::NxDomain as u8), "that is an answer");
-        assert_eq!(told(&[Code::ServFail, Code::Refused]), Some(Code::Refused as u8), "the last one, where none knows");
+        assert_eq!(told(&[Code::NxDomain, Code::NoError]), Some(Code::NxDomain as u8), "NXDOMAIN is a final response");
+        assert_eq!(
+            told(&[Code::ServFail, Code::Refused]),
+            Some(Code::Refused as u8),
+            "the last response is returned if all servers fail"
+        );
         let long = runtime.block_on(ask(&[server(Code::NoError, 9_000)], question, Transport::Udp));
         assert_eq!(long.unwrap().len(), question.len() + 9_000);
     }

@@ -44,7 +44,7 @@ impl Sockets {
     /// Binds both sockets in a network namespace and redirects port 53 to them, replacing any earlier redirect. The
     /// sockets stay in that namespace regardless of which process holds them.
     pub fn open(netns: &Path) -> Result<Self, Error> {
-        let failed = |source| Error::Netns { step: "open the name server's sockets in", path: netns.into(), source };
+        let failed = |source| Error::Netns { step: "open the DNS server sockets in", path: netns.into(), source };
         netns::within(netns, || {
             let udp = UdpSocket::bind((*ADDRESS.ip(), 0)).map_err(failed)?;
             let tcp = TcpListener::bind((*ADDRESS.ip(), 0)).map_err(failed)?;

@@ -83,7 +83,7 @@ impl<'a> Outlet<'a> {
             let kernels = dressed.as_ref().map_or(kernels, |dressed| &dressed[..]);
             let slices: Vec<_> = [kernels, headers].into_iter().chain(rest()).map(IoSlice::new).collect();
             if let Err(error) = queue.write(&slices) {
-                tracing::debug!(%error, "a device of the mesh did not take a packet");
+                tracing::debug!(%error, "failed to write a packet to a mesh interface");
             }
         });
     }

@@ -116,7 +116,7 @@ impl Crossing {
         let socket = Socket::on_device(SocketAddr::new(own.into(), PORT), &mesh.device)?;
         let queue = Queue::attach(&ingress.device, Kind::Frames, 1)?.remove(0);
         let stop = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-        let stop = stop.map_err(|error| failed("watch the end of")(error.into()))?;
+        let stop = stop.map_err(|error| failed("create the stop event for")(error.into()))?;
         let (ways, came, broken) = (RwLock::default(), Mutex::default(), AtomicBool::new(false));
         let shared = Arc::new(Shared { queue, socket, ways, came, stop, broken });
         let mut crossing = Self { shared, threads: Vec::new() };
@@ -125,11 +125,11 @@ impl Crossing {
             let shared = Arc::clone(&crossing.shared);
             let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
                 if let Err(error) = work(&shared) {
-                    tracing::warn!(%error, "clients of published ports are cut off from other nodes");
+                    tracing::warn!(%error, "forwarding of published-port traffic between nodes failed");
                     shared.broken.store(true, Ordering::Relaxed);
                 }
             });
-            crossing.threads.push(thread.map_err(failed("start a thread of"))?);
+            crossing.threads.push(thread.map_err(failed("start a thread for"))?);
         }
         Ok(crossing)
     }
@@ -189,7 +189,7 @@ impl KernelTunnel {
         *told = (mesh.clone(), false);
         if (held.secret, held.port) != (Some(self.secret), mesh.port) {
             listen(&self.device, &self.secret, mesh.port)?;
-            changes.drift.push("the key or the port of the node's WireGuard device was changed".into());
+            changes.drift.push("the key or port of the node's WireGuard interface was changed".into());
         }
         for step in &changes.steps {
             match step {
@@ -257,7 +257,7 @@ impl KernelTunnel {
             longer.for_each(|length| shared.socket.send(&Sign::Ask(*length).datagram(), *to));
         }
         if widens && let Err(error) = self.device.set_mtu(told.mtu) {
-            tracing::warn!(%error, "packets to other nodes may be too long for a while");
+            tracing::warn!(%error, "failed to restore the MTU of the mesh interface; packets to other nodes may temporarily be too large");
         }
     }
 

@@ -148,7 +148,7 @@ impl Remotes {
         let (owners, refused) = Owners::new(claims);
         for (prefix, at) in refused {
             let node = mesh.peers.get(at).map(|peer| peer.node.to_string());
-            tracing::warn!(%prefix, node, "another node has this address already: it stays there");
+            tracing::warn!(%prefix, node, "ignoring an address prefix that already belongs to another node");
         }
         next.owners = owners;
         (next, added)

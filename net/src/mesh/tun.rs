@@ -54,7 +54,7 @@ fn ioctl(file: &File, request: libc::Ioctl, argument: libc::c_ulong) -> io::Resu
 /// Opens a queue of the named device, and creates the device if it does not exist.
 fn open(name: &str, kind: Kind) -> Result<File, Error> {
     let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE);
-    let file = file.map_err(failed("open /dev/net/tun of"))?;
+    let file = file.map_err(failed("open /dev/net/tun for"))?;
     // SAFETY: `ifreq` is plain data, for which all zeros are valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
@@ -67,14 +67,14 @@ fn open(name: &str, kind: Kind) -> Result<File, Error> {
     request.ifr_ifru.ifru_flags = kind | IFF_NO_PI | IFF_VNET_HDR | IFF_MULTI_QUEUE;
     // SAFETY: TUNSETIFF takes a `struct ifreq`, which lives until the call returns.
     if unsafe { libc::ioctl(file.as_raw_fd(), TUNSETIFF, &raw mut request) } == -1 {
-        return Err(failed("attach to the device of")(io::Error::last_os_error()));
+        return Err(failed("attach to the TUN/TAP device of")(io::Error::last_os_error()));
     }
     Ok(file)
 }
 
 /// Creates a persistent device, which remains when no process has it open. Succeeds if the device already exists.
 pub fn create(name: &str, kind: Kind) -> Result<(), Error> {
-    ioctl(&open(name, kind)?, TUNSETPERSIST, 1).map_err(failed("keep the device of"))
+    ioctl(&open(name, kind)?, TUNSETPERSIST, 1).map_err(failed("persist the TUN/TAP device of"))
 }
 
 impl Queue {
@@ -91,7 +91,7 @@ impl Queue {
     fn of(file: File) -> Result<Self, Error> {
         let joins_datagrams = ioctl(&file, TUNSETOFFLOAD, OFFLOADS | DATAGRAMS).is_ok();
         if !joins_datagrams {
-            ioctl(&file, TUNSETOFFLOAD, OFFLOADS).map_err(failed("set the offloads of"))?;
+            ioctl(&file, TUNSETOFFLOAD, OFFLOADS).map_err(failed("enable offloads on the TUN/TAP device of"))?;
         }
         Ok(Self { file, joins_datagrams })
     }

@@ -63,7 +63,7 @@ impl Shared {
 
     /// Logs a fatal error of the TUN device or the socket, and marks the tunnel as broken.
     pub(super) fn give_up(&self, error: &std::io::Error) {
-        tracing::warn!(%error, "the mesh is cut off from its device or its port");
+        tracing::warn!(%error, "mesh I/O failed on the TUN device or the UDP socket");
         self.broken.store(true, Ordering::Relaxed);
     }
 
@@ -93,7 +93,7 @@ pub struct Tunnel {
 impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { secret: _, queues, sockets, ingress } = self;
-        let mut held = f.debug_struct("Held");
+        let mut held = f.debug_struct("MeshHandover");
         held.field("queues", queues).field("sockets", sockets).field("ingress", ingress).finish_non_exhaustive()
     }
 }
@@ -112,7 +112,10 @@ pub struct Held {
 
 impl fmt::Debug for Tunnel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tunnel").field("device", &self.device).field("port", &self.port).finish_non_exhaustive()
+        f.debug_struct("UserspaceTunnel")
+            .field("device", &self.device)
+            .field("port", &self.port)
+            .finish_non_exhaustive()
     }
 }
 
@@ -120,7 +123,10 @@ impl fmt::Debug for Tunnel {
 pub(crate) fn draw() -> Result<[u8; 32], Error> {
     let mut secret = [0; 32];
     let drawn = SystemRandom::new().fill(&mut secret);
-    drawn.map_err(|_| Error::Mesh { step: "draw a key for", source: std::io::Error::other("no random numbers") })?;
+    drawn.map_err(|_| Error::Mesh {
+        step: "generate a key for",
+        source: std::io::Error::other("the random number generator failed"),
+    })?;
     Ok(secret)
 }
 
@@ -164,7 +170,7 @@ impl Tunnel {
             || held.queues == 0
             || held.sockets != held.queues
         {
-            return Err(Error::Malformed { what: "a predecessor's descriptors" });
+            return Err(Error::Malformed { what: "the file descriptors of the previous netd" });
         }
         let mut descriptors = descriptors.into_iter();
         let queues = descriptors.by_ref().take(held.queues).map(Queue::adopt).collect::<Result<_, _>>()?;
@@ -200,7 +206,7 @@ impl Tunnel {
             queues,
             ingress,
             sockets,
-            stop: stop.map_err(|error| failed("watch the end of")(error.into()))?,
+            stop: stop.map_err(|error| failed("create the stop event for")(error.into()))?,
             broken: AtomicBool::new(false),
         });
         let (device, port) = (mesh.device.clone(), mesh.port);
@@ -219,7 +225,7 @@ impl Tunnel {
     fn spawn(&mut self, name: &str, number: usize, work: fn(&Shared, usize)) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let thread = std::thread::Builder::new().name(format!("{name}{number}")).spawn(move || work(&shared, number));
-        self.threads.push(thread.map_err(|source| Error::Mesh { step: "start a thread of", source })?);
+        self.threads.push(thread.map_err(|source| Error::Mesh { step: "start a thread for", source })?);
         Ok(())
     }
 

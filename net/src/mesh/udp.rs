@@ -68,12 +68,12 @@ impl Socket {
         let (fd, six) = match open(libc::AF_INET6) {
             Ok(fd) => (fd, true),
             // The kernel does not support IPv6.
-            Err(_) => (open(libc::AF_INET).map_err(failed("open the socket of"))?, false),
+            Err(_) => (open(libc::AF_INET).map_err(failed("open a socket for"))?, false),
         };
         if six {
-            option(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 0).map_err(failed("set up the socket of"))?;
+            option(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 0).map_err(failed("configure a socket for"))?;
         }
-        option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1).map_err(failed("set up the socket of"))?;
+        option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1).map_err(failed("configure a socket for"))?;
         let any: IpAddr = if six { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
         let (address, length) = encode(SocketAddr::new(any, port), six);
         // SAFETY: `address` is a live socket address of `length` bytes.
@@ -89,7 +89,7 @@ impl Socket {
         // Nodes with userspace WireGuard omit the UDP checksum, because the inner packet has one. The kernel's IPv6
         // stack drops such datagrams unless this option is set.
         const UDP_NO_CHECK6_RX: libc::c_int = 102;
-        let fd = open(libc::AF_INET6).map_err(failed("open the socket of"))?;
+        let fd = open(libc::AF_INET6).map_err(failed("open a socket for"))?;
         let bind = || {
             option(&fd, libc::SOL_UDP, UDP_NO_CHECK6_RX, 1)?;
             // SAFETY: `device` outlives the call, and `length` is its length.
@@ -104,7 +104,7 @@ impl Socket {
             }
             Ok(())
         };
-        bind().map_err(failed("bind the inner address of"))?;
+        bind().map_err(failed("bind the VXLAN socket of"))?;
         Self { fd, six: true }.set_up()
     }
 

@@ -59,7 +59,7 @@ impl Client {
         match Self::spawn(run_dir, command, Some(before.pid)).await {
             Ok(successor) => Ok(successor),
             Err(error) => {
-                tracing::warn!(%error, "netd of another release goes on, as it could not hand over");
+                tracing::warn!(%error, "netd handover failed; continuing with the netd of the previous release");
                 Ok(before)
             }
         }
@@ -76,12 +76,12 @@ impl Client {
                 Ok(client) if Some(client.pid) != before => return Ok(client),
                 Ok(_) => {
                     let source = io::ErrorKind::TimedOut.into();
-                    Error::NetdUnreachable { step: "have a successor take over from", path: path.clone(), source }
+                    Error::NetdUnreachable { step: "take over from", path: path.clone(), source }
                 }
                 Err(error) => error,
             };
             if let Ok(Some(status)) = child.try_wait() {
-                let source = io::Error::other(format!("it ended at once with {status}"));
+                let source = io::Error::other(format!("the process exited immediately with {status}"));
                 return Err(Error::NetdUnreachable { step: "start", path, source });
             }
             if tokio::time::Instant::now() >= deadline {
@@ -110,7 +110,10 @@ impl Client {
     /// Adds DNS entries and ports to the tables already sent over this connection. An existing name gains the new
     /// addresses.
     pub async fn add(&mut self, more: Tables) -> Result<Report, Error> {
-        let told = self.told.take().ok_or_else(|| Error::NetdMessage { reason: "names before tables".into() })?;
+        let told = self
+            .told
+            .take()
+            .ok_or_else(|| Error::NetdMessage { reason: "cannot add entries before the tables are set".into() })?;
         let dns = more.dns.beside(&told.dns);
         let request = match more.ports.is_empty() {
             // Older netd versions also support this request.
@@ -193,7 +196,7 @@ impl Client {
         bounded(&self.path, async {
             protocol::write(stream, request).await?;
             let reply = protocol::read(stream).await?;
-            reply.ok_or_else(|| Error::NetdMessage { reason: "netd ended in the middle of a request".into() })
+            reply.ok_or_else(|| Error::NetdMessage { reason: "netd closed the connection during a request".into() })
         })
         .await
     }
@@ -216,7 +219,7 @@ pub(super) async fn greet(stream: &mut UnixStream) -> Result<u32, Error> {
         Some(Reply::Hello { version: VERSION, pid }) => Ok(pid),
         Some(Reply::Hello { version, .. }) => Err(Error::NetdVersion { theirs: version, ours: VERSION }),
         Some(other) => Err(unexpected(&other)),
-        None => Err(Error::NetdMessage { reason: "netd ended before its hello".into() }),
+        None => Err(Error::NetdMessage { reason: "netd closed the connection before sending its hello".into() }),
     }
 }
 
@@ -227,15 +230,15 @@ fn unexpected(reply: &Reply) -> Error {
         Reply::Handover(_) => "handover",
         Reply::Done => "done",
         Reply::Peers(_) => "list of peers",
-        Reply::Lengths(_) => "list of lengths",
+        Reply::Lengths(_) => "MTU probe result",
     };
-    Error::NetdMessage { reason: format!("an unexpected {name}") }
+    Error::NetdMessage { reason: format!("unexpected response: {name}") }
 }
 
 async fn bounded<T>(path: &Path, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     timeout(PATIENCE, work).await.unwrap_or_else(|_| {
         Err(Error::NetdUnreachable {
-            step: "get an answer from",
+            step: "get a response from",
             path: path.into(),
             source: io::ErrorKind::TimedOut.into(),
         })

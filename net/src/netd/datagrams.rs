@@ -55,7 +55,7 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
         let (flow, datagram) = match receive(&socket).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::debug!(port, %error, "a published port's socket takes no datagrams");
+                tracing::debug!(port, %error, "failed to receive a datagram on a published port");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -80,7 +80,7 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
         carried.spawn(async move {
             let _place = place;
             if let Err(error) = carry(&socket, flow, backend, datagrams).await {
-                tracing::debug!(%backend, %error, "a relayed flow broke");
+                tracing::debug!(%backend, %error, "proxied UDP flow failed");
             }
         });
     }

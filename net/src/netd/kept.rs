@@ -137,7 +137,7 @@ impl Kept {
             return;
         }
         if let Some(Err(error)) = self.path.as_ref().map(|path| write(path, &now)) {
-            tracing::warn!(%error, "the next netd will have another key in the network between nodes");
+            tracing::warn!(%error, "failed to save the mesh state; the next netd will use a new WireGuard key");
         }
         self.known = Some(now);
     }
@@ -169,8 +169,16 @@ mod tests {
         assert_ne!(begin().past(Some(NodeId::from_random(2)), true).unwrap().0, Some([3; 32]));
         let mut ahead = begin();
         ahead.known.as_mut().unwrap().clock += 30;
-        assert_eq!(ahead.past(node, true).unwrap().0, Some([3; 32]), "the clock was set back under an end that runs");
-        assert_ne!(ahead.past(node, false).unwrap().0, Some([3; 32]), "the clock was set back by half a minute");
+        assert_eq!(
+            ahead.past(node, true).unwrap().0,
+            Some([3; 32]),
+            "a running mesh keeps its key when the clock is set back by 30 s"
+        );
+        assert_ne!(
+            ahead.past(node, false).unwrap().0,
+            Some([3; 32]),
+            "a stopped mesh gets a new key when the clock is set back by 30 s"
+        );
         begin().forget();
         assert_eq!(begin().past(node, false).unwrap().0, None);
     }

@@ -83,7 +83,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, run(&run_dir, takeover))
         }
-        Err(source) => Err(Error::Socket { step: "start a runtime for", source }),
+        Err(source) => Err(Error::Socket { step: "start the async runtime", source }),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,7 +104,7 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<(PathBuf, bool
             _ => return Err(format!("unknown argument {argument:?}; usage: netd --run-dir DIR [--takeover]")),
         }
     }
-    Ok((run_dir.ok_or("--run-dir DIR is missing")?, takeover))
+    Ok((run_dir.ok_or("missing required argument --run-dir DIR")?, takeover))
 }
 
 async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
@@ -118,8 +118,10 @@ async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
             predecessor = Some(stream);
         }
         Ok(_) => {
-            let source =
-                io::Error::new(io::ErrorKind::AddrInUse, "another one runs there; use --takeover to replace it");
+            let source = io::Error::new(
+                io::ErrorKind::AddrInUse,
+                "another netd is already running; use --takeover to replace it",
+            );
             return Err(Error::NetdUnreachable { step: "start", path, source });
         }
         Err(_) => {}
@@ -144,7 +146,7 @@ async fn take_over(mut stream: UnixStream, run_dir: &Path) -> Result<(State, Uni
     client::greet(&mut stream).await?;
     protocol::write(&mut stream, &Request::TakeOver).await?;
     let Some(Reply::Handover(handover)) = protocol::read(&mut stream).await? else {
-        return Err(Error::NetdMessage { reason: "the predecessor hands nothing over".into() });
+        return Err(Error::NetdMessage { reason: "the previous netd did not send its state".into() });
     };
     let descriptors = takeover::receive(&stream, &handover).await?;
     Ok((State::adopt(*handover, descriptors, Kept::open(run_dir))?, stream))
@@ -170,7 +172,7 @@ struct Netd {
 }
 
 async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStream>) -> Result<(), Error> {
-    let failed = |source| Error::Socket { step: "watch signals beside", source };
+    let failed = |source| Error::Socket { step: "install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     // Ignore SIGINT and SIGHUP, which are meant for the daemon. Only SIGTERM stops netd.
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
@@ -201,7 +203,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
                 conversations.spawn_local(async move {
                     let Ok(_permit) = clients.try_acquire() else { return };
                     if let Err(error) = netd.converse(stream).await {
-                        tracing::warn!(%error, "a client of netd was dropped");
+                        tracing::warn!(%error, "dropped a netd client after an error");
                     }
                 });
             }
@@ -240,7 +242,7 @@ impl Netd {
         }
         while let Some(request) = protocol::read(&mut stream).await? {
             match request {
-                Request::Hello { .. } => return Err(Error::NetdMessage { reason: "a second hello".into() }),
+                Request::Hello { .. } => return Err(Error::NetdMessage { reason: "received a second hello".into() }),
                 Request::SetTables(tables) => {
                     let report = self.state.lock().await.set_tables(*tables);
                     protocol::write(&mut stream, &Reply::Report(report)).await?;

@@ -313,7 +313,7 @@ pub(crate) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unp
     let read = stream.take(length as u64).read_to_end(&mut body).await;
     read.map_err(|error| Error::NetdMessage { reason: error.to_string() })?;
     if body.len() != length {
-        return Err(Error::NetdMessage { reason: "it ends before its length".into() });
+        return Err(Error::NetdMessage { reason: "the frame is truncated".into() });
     }
     serde_json::from_slice(&body).map(Some).map_err(|error| Error::NetdMessage { reason: error.to_string() })
 }
@@ -325,7 +325,7 @@ pub(crate) async fn write<T: Serialize>(stream: &mut (impl AsyncWrite + Unpin), 
 }
 
 fn too_long(length: usize) -> Error {
-    Error::NetdMessage { reason: format!("a frame of {length} bytes, at most {MAX_FRAME} are allowed") }
+    Error::NetdMessage { reason: format!("frame of {length} bytes exceeds the limit of {MAX_FRAME} bytes") }
 }
 
 #[cfg(test)]
@@ -378,8 +378,16 @@ mod tests {
             std::fs::write(&path, serde_json::to_string_pretty(messages).unwrap() + "\n").unwrap();
         }
         let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(serde_json::from_str::<Vec<T>>(&text).unwrap(), messages, "{name} no longer reads the same");
-        assert_eq!(serde_json::to_string_pretty(messages).unwrap() + "\n", text, "{name} is no longer written so");
+        assert_eq!(
+            serde_json::from_str::<Vec<T>>(&text).unwrap(),
+            messages,
+            "{name} no longer deserializes to the same messages"
+        );
+        assert_eq!(
+            serde_json::to_string_pretty(messages).unwrap() + "\n",
+            text,
+            "serialized messages no longer match {name}"
+        );
     }
 
     #[test]
@@ -417,7 +425,7 @@ mod tests {
             report(MeshReport::Down("the port is taken".into())),
             Reply::Handover(Box::new(Handover { tables: Tables::default(), held })),
         ];
-        assert!(!format!("{replies:?}").contains("3, 3"), "a private key is not shown");
+        assert!(!format!("{replies:?}").contains("3, 3"), "Debug output must not contain the private key");
         golden("mesh-replies-v1.json", &replies);
     }
 

@@ -93,7 +93,7 @@ impl Places {
             tracing::warn!(
                 port = self.port,
                 %client,
-                "no room for more clients of a published port by IPv6: containers on a network with IPv6 have no such bound"
+                "connection limit reached for IPv6 clients of a published port; this limit does not apply to containers on an IPv6-enabled network"
             );
         }
         None
@@ -147,22 +147,23 @@ impl Relay {
         room: &Room,
     ) -> Result<Self, Error> {
         let failed = |step| move |source| Error::Socket { step, source };
-        let socket = socket.try_clone_to_owned().map_err(failed("duplicate"))?;
-        let duplicate = socket.try_clone().map_err(failed("duplicate"))?;
+        let socket = socket.try_clone_to_owned().map_err(failed("duplicate the socket of a published port"))?;
+        let duplicate = socket.try_clone().map_err(failed("duplicate the socket of a published port"))?;
         let backends = Backends(Arc::new(Mutex::new(backends)));
         let listens = reservation.protocol != Protocol::Udp;
         let task = if listens {
-            listen(&socket, Backlog::MAXCONN).map_err(|errno| failed("listen on")(errno.into()))?;
+            listen(&socket, Backlog::MAXCONN).map_err(|errno| failed("listen on a published port")(errno.into()))?;
             let listener = TcpListener::from(duplicate);
-            listener.set_nonblocking(true).map_err(failed("prepare"))?;
-            let listener = tokio::net::TcpListener::from_std(listener).map_err(failed("listen on"))?;
+            listener.set_nonblocking(true).map_err(failed("configure the socket of a published port"))?;
+            let listener = tokio::net::TcpListener::from_std(listener).map_err(failed("listen on a published port"))?;
             tokio::spawn(accept(reservation, listener, backends.clone(), room.at(reservation.port)))
         } else {
             let asked = setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true);
-            asked.map_err(|errno| failed("prepare")(errno.into()))?;
+            asked.map_err(|errno| failed("configure the socket of a published port")(errno.into()))?;
             let datagrams = UdpSocket::from(duplicate);
-            datagrams.set_nonblocking(true).map_err(failed("prepare"))?;
-            let datagrams = tokio::net::UdpSocket::from_std(datagrams).map_err(failed("read from"))?;
+            datagrams.set_nonblocking(true).map_err(failed("configure the socket of a published port"))?;
+            let datagrams =
+                tokio::net::UdpSocket::from_std(datagrams).map_err(failed("receive on a published port"))?;
             tokio::spawn(datagrams::serve(reservation.port, datagrams, backends.clone(), room.at(reservation.port)))
         };
         Ok(Self { backends, socket, task, listens })
@@ -184,7 +185,7 @@ async fn accept(reservation: Reservation, listener: tokio::net::TcpListener, bac
         let (client, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(port = reservation.port, %error, "a published port's socket does not accept");
+                tracing::debug!(port = reservation.port, %error, "failed to accept a connection on a published port");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -196,7 +197,7 @@ async fn accept(reservation: Reservation, listener: tokio::net::TcpListener, bac
         tokio::spawn(async move {
             let _place = place;
             if let Err(error) = copy(client, backend).await {
-                tracing::debug!(%backend, %error, "a relayed connection broke");
+                tracing::debug!(%backend, %error, "proxied TCP connection failed");
             }
         });
     }
@@ -247,7 +248,7 @@ mod tests {
         assert!(full.place(local).is_some());
         let mut ports = [0, 1, 2, 3, 4].map(|port| room.at(port));
         let all: Vec<_> = ports.iter_mut().flat_map(|port| std::iter::from_fn(move || port.place(local))).collect();
-        assert_eq!(all.len(), 16, "half of the files, two each");
+        assert_eq!(all.len(), 16, "half of the file limit, at two descriptors per connection");
         assert_eq!(Room::within(u64::MAX).size, 16_384);
     }
 }

@@ -159,9 +159,8 @@ impl State {
             // A failure is retried and reported on the next table update.
             if self.ensure_server(container, &netns).is_ok() {
                 let container = container.short();
-                self.mended.push(format!(
-                    "container {container} had lost the table that leads its questions to its name server"
-                ));
+                self.mended
+                    .push(format!("container {container} had lost the nftables table that redirects its DNS queries"));
             }
         }
     }
@@ -240,9 +239,9 @@ impl State {
                 self.keep_mesh(wanted);
             }
             Err(error) => {
-                tracing::warn!(%error, "the predecessor's end of the mesh could not be kept");
+                tracing::warn!(%error, "failed to adopt the mesh of the previous netd");
                 if let (Some(MeshReport::Down(reason)), _) = self.follow_mesh(Some(wanted)) {
-                    tracing::error!(reason, "there is no mesh");
+                    tracing::error!(reason, "failed to start the mesh");
                 }
             }
         }
@@ -279,13 +278,14 @@ impl State {
     }
 
     fn start_server(&mut self, container: ContainerId, namespace: (u64, u64), sockets: Sockets) -> Result<(), Error> {
-        let duplicate =
-            |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map_err(|source| Error::Socket { step: "duplicate", source });
+        let duplicate = |fd: BorrowedFd<'_>| {
+            fd.try_clone_to_owned().map_err(|source| Error::Socket { step: "duplicate a DNS socket", source })
+        };
         let held = [duplicate(sockets.udp.as_fd())?, duplicate(sockets.tcp.as_fd())?];
         let shared = Arc::clone(&self.shared);
         let task = tokio::spawn(async move {
             if let Err(error) = dns::serve(container, sockets, shared).await {
-                tracing::warn!(%container, %error, "a container's name server ended");
+                tracing::warn!(%container, %error, "DNS server of a container failed");
             }
         });
         self.servers.insert(container, Server { namespace, sockets: held, task });
@@ -318,7 +318,8 @@ impl State {
     pub(super) fn adopt(handover: Handover, descriptors: Vec<OwnedFd>, kept: Kept) -> Result<Self, Error> {
         let mut state = Self::new(kept);
         let mut descriptors = descriptors.into_iter();
-        let mut next = || descriptors.next().ok_or(Error::Malformed { what: "a predecessor's descriptors" });
+        let mut next =
+            || descriptors.next().ok_or(Error::Malformed { what: "the file descriptors of the previous netd" });
         for held in handover.held {
             match held {
                 protocol::Held::Container { container, namespace } => {
@@ -338,7 +339,7 @@ impl State {
         }
         let report = state.set_tables(handover.tables);
         if report != Report::default() {
-            tracing::warn!(?report, "not everything of the predecessor's could be kept");
+            tracing::warn!(?report, "failed to restore some state of the previous netd");
         }
         Ok(state)
     }
@@ -382,7 +383,7 @@ mod tests {
             state.reopen(state.askers());
             assert!(dns::is_led(&path).unwrap());
             assert_eq!(state.set_tables(tables.clone()).names.len(), 1);
-            assert_eq!(state.set_tables(tables), Report::default(), "told once");
+            assert_eq!(state.set_tables(tables), Report::default(), "the repair is reported only once");
         });
         netns::remove(&path).unwrap();
     }

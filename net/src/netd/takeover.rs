@@ -26,7 +26,7 @@ pub(super) async fn send(stream: &UnixStream, descriptors: &[BorrowedFd<'_>]) ->
             sendmsg::<()>(stream.as_raw_fd(), &[IoSlice::new(&[0])], &rights, MsgFlags::empty(), None)
                 .map_err(io::Error::from)
         };
-        stream.async_io(Interest::WRITABLE, send).await.map_err(failed("pass descriptors over"))?;
+        stream.async_io(Interest::WRITABLE, send).await.map_err(failed("send file descriptors to the new netd"))?;
     }
     Ok(())
 }
@@ -42,9 +42,9 @@ pub(super) async fn receive(stream: &UnixStream, handover: &Handover) -> Result<
     let mut received: Vec<OwnedFd> = Vec::new();
     while received.len() < count {
         let more = stream.async_io(Interest::READABLE, || receive_some(stream)).await;
-        let more = more.map_err(failed("receive descriptors over"))?;
+        let more = more.map_err(failed("receive file descriptors from the previous netd"))?;
         if more.is_empty() {
-            return Err(Error::Malformed { what: "a predecessor's descriptors" });
+            return Err(Error::Malformed { what: "the file descriptors of the previous netd" });
         }
         received.extend(more);
     }

@@ -84,7 +84,7 @@ pub(super) struct Peer<'a> {
 /// Creates a veth pair with its peer in another namespace.
 pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: Option<u32>) {
     let Peer { name: peer, netns, mac } = peer;
-    let label = format!("create device {name} with peer {peer}");
+    let label = format!("create veth {name} with peer {peer}");
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let set_mtu = |a: &mut Attributes| mtu.into_iter().for_each(|mtu| a.number(IFLA_MTU, mtu));
     batch.message(label, NEWLINK, flags, &link_header(0, 0, 0), |a| {
@@ -121,7 +121,7 @@ pub(super) fn create_bridge(batch: &mut Batch, name: &str, mtu: Option<u32>) {
 /// Creates a kernel WireGuard interface.
 pub(super) fn create_wireguard(batch: &mut Batch, name: &str) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create WireGuard device {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create WireGuard interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.nest(IFLA_LINKINFO, |a| a.bytes(1, b"wireguard"));
     });
@@ -130,7 +130,7 @@ pub(super) fn create_wireguard(batch: &mut Batch, name: &str) {
 /// Creates a VLAN sub-interface.
 pub(super) fn create_vlan(batch: &mut Batch, name: &str, parent: u32, id: u16) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create device {name} of VLAN {id}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create interface {name} for VLAN {id}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         a.nest(IFLA_LINKINFO, |a| {
@@ -151,7 +151,7 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
         MacvlanMode::Passthru => 8,
     };
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create macvlan device {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create macvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         a.number(IFLA_NET_NS_FD, netns.as_raw_fd() as u32);
@@ -198,7 +198,7 @@ fn ipvlan(
         IpvlanFlag::Vepa => 2,
     };
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create ipvlan device {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create ipvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         more(a);
@@ -215,14 +215,22 @@ fn ipvlan(
 /// Adds an alternative name to an interface.
 pub(super) fn name_also(batch: &mut Batch, index: u32, name: &str) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL | NLM_F_APPEND;
-    batch.message(format!("name a device {name}"), NEWLINKPROP, flags, &link_header(index, 0, 0), |a| {
-        a.nest(52, |a| a.text(53, name)); // IFLA_PROP_LIST, IFLA_ALT_IFNAME
-    });
+    batch.message(
+        format!("add alternative interface name {name}"),
+        NEWLINKPROP,
+        flags,
+        &link_header(index, 0, 0),
+        |a| {
+            a.nest(52, |a| a.text(53, name)); // IFLA_PROP_LIST, IFLA_ALT_IFNAME
+        },
+    );
 }
 
 /// Sets the alias of an interface, which Orca uses to mark the interfaces that it owns.
 pub(super) fn set_alias(batch: &mut Batch, index: u32, alias: &str) {
-    batch.message("mark a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.text(IFLA_IFALIAS, alias));
+    batch.message("set an interface alias", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+        a.text(IFLA_IFALIAS, alias)
+    });
 }
 
 /// Adds an interface to a bridge and enables hairpin mode (`IFLA_BRPORT_MODE`). Hairpin mode lets a packet leave
@@ -231,7 +239,7 @@ pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32) {
     batch.message("add a port to a bridge", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.number(IFLA_MASTER, bridge);
     });
-    batch.message("configure a port of a bridge", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("configure a bridge port", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_LINKINFO, |a| {
             a.bytes(4, b"bridge"); // IFLA_INFO_SLAVE_KIND
             a.nest(5, |a| a.bytes(4, &[1])); // IFLA_INFO_SLAVE_DATA
@@ -241,13 +249,13 @@ pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32) {
 
 /// Sets the MTU of an interface.
 pub(super) fn set_mtu(batch: &mut Batch, index: u32, mtu: u32) {
-    let label = format!("set a device's MTU to {mtu}");
+    let label = format!("set an interface MTU to {mtu}");
     batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.number(IFLA_MTU, mtu));
 }
 
 /// Sets the MAC address of an interface.
 pub(super) fn set_link_address(batch: &mut Batch, index: u32, address: [u8; 6]) {
-    let label = "set a device's link address";
+    let label = "set an interface MAC address";
     batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.bytes(IFLA_ADDRESS, &address));
 }
 
@@ -295,13 +303,13 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let mut header = [0; RULE_HEADER_LEN];
     (header[0], header[7]) = (family_number(family), 1); // FR_ACT_TO_TBL
-    batch.message("add the rule for ways to somewhere", NEWRULE, flags, &header, |a| {
+    batch.message("add the routing rule for non-default routes", NEWRULE, flags, &header, |a| {
         a.number(FRA_PRIORITY, PRIORITY);
         a.number(FRA_TABLE, TABLE_MAIN.into());
         a.number(14, 0); // FRA_SUPPRESS_PREFIXLEN
     });
     header[2] = family.width();
-    batch.message(format!("add the rule for source {source}"), NEWRULE, flags, &header, |a| {
+    batch.message(format!("add the routing rule for source {source}"), NEWRULE, flags, &header, |a| {
         a.number(FRA_PRIORITY, PRIORITY + 1);
         a.number(FRA_TABLE, table);
         a.bytes(2, &octets(source)); // FRA_SRC
@@ -317,7 +325,7 @@ fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: Mark
     let MarkRule { family, mark, priority } = rule;
     let mut header = [0; RULE_HEADER_LEN];
     (header[0], header[7]) = (family_number(family), 1); // FR_ACT_TO_TBL
-    batch.message(format!("{verb} the rule for mark {mark:#x}"), kind, flags | NLM_F_ACK, &header, |a| {
+    batch.message(format!("{verb} the routing rule for mark {mark:#x}"), kind, flags | NLM_F_ACK, &header, |a| {
         a.number(FRA_PRIORITY, priority);
         a.number(FRA_FWMARK, mark);
         a.number(FRA_TABLE, mark);
@@ -328,12 +336,12 @@ fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: Mark
 
 /// Brings an interface up.
 pub(super) fn set_up(batch: &mut Batch, index: u32) {
-    batch.message("bring a device up", NEWLINK, NLM_F_ACK, &link_header(index, IFF_UP, IFF_UP), |_| {});
+    batch.message("bring an interface up", NEWLINK, NLM_F_ACK, &link_header(index, IFF_UP, IFF_UP), |_| {});
 }
 
 /// Sets IPv4 parameters of an interface, identified by their numbers in `linux/ip.h`.
 pub(super) fn configure(batch: &mut Batch, index: u32, parameters: &[(u16, u32)]) {
-    batch.message("configure a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("set the IPv4 parameters of an interface", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_AF_SPEC, |a| {
             a.nest(u16::from(INET), |a| {
                 // IFLA_INET_CONF
@@ -357,14 +365,20 @@ pub(super) fn take_from_everywhere(socket: &Netlink, index: u32) -> Result<(), E
 
 /// Disables the automatic generation of an IPv6 link-local address on an interface.
 pub(super) fn no_address_of_its_own(batch: &mut Batch, index: u32) {
-    batch.message("configure a device", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
-        a.nest(IFLA_AF_SPEC, |a| a.nest(u16::from(INET6), |a| a.bytes(8, &[1]))); // IN6_ADDR_GEN_MODE_NONE
-    });
+    batch.message(
+        "disable IPv6 address generation on an interface",
+        NEWLINK,
+        NLM_F_ACK,
+        &link_header(index, 0, 0),
+        |a| {
+            a.nest(IFLA_AF_SPEC, |a| a.nest(u16::from(INET6), |a| a.bytes(8, &[1]))); // IN6_ADDR_GEN_MODE_NONE
+        },
+    );
 }
 
 /// Deletes an interface by name.
 pub(super) fn remove(batch: &mut Batch, name: &str) {
-    let label = format!("delete device {name}");
+    let label = format!("delete interface {name}");
     batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.text(IFLA_IFNAME, name));
 }
 
@@ -381,7 +395,7 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
     let mut found = None;
     let header = link_header(0, 0, 0);
     let answer = socket.query(
-        "devices",
+        "interfaces",
         GETLINK,
         0,
         &header,

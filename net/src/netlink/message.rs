@@ -114,7 +114,7 @@ impl Batch {
     /// Returns the label of the message with this sequence number.
     pub(crate) fn label(&self, sequence: u32) -> String {
         let index = (sequence as usize).checked_sub(1);
-        index.and_then(|index| self.labels.get(index)).cloned().unwrap_or_else(|| "carry out a batch".into())
+        index.and_then(|index| self.labels.get(index)).cloned().unwrap_or_else(|| "execute a netlink batch".into())
     }
 
     /// Returns the encoded messages.

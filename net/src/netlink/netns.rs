@@ -37,7 +37,7 @@ pub fn create(path: &Path) -> Result<(), Error> {
         // Mount namespaces created later may get a copy of this bind mount. Unlinking the file detaches those copies
         // too (Linux 3.18 and later), so nothing more is needed.
         mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-            .map_err(|errno| failed("bind", path, errno))
+            .map_err(|errno| failed("bind-mount", path, errno))
     });
     made.inspect_err(|_| {
         let _ = std::fs::remove_file(path);
@@ -48,8 +48,8 @@ pub fn create(path: &Path) -> Result<(), Error> {
 /// mount namespaces, and unmounting the directory removes them all. Does nothing if the directory is already a mount
 /// point or is not empty.
 pub fn keep_apart(dir: &Path) -> Result<(), Error> {
-    let mounted = is_mount_point(dir).map_err(|source| failed("look at", dir, source))?;
-    let mut entries = std::fs::read_dir(dir).map_err(|source| failed("look at", dir, source))?;
+    let mounted = is_mount_point(dir).map_err(|source| failed("inspect", dir, source))?;
+    let mut entries = std::fs::read_dir(dir).map_err(|source| failed("inspect", dir, source))?;
     if mounted || entries.next().is_some() {
         return Ok(());
     }
@@ -126,7 +126,7 @@ pub fn remove(path: &Path) -> Result<(), Error> {
         // EINVAL means that nothing is mounted, as after a reboot when the run directory is on disk.
         Ok(()) | Err(nix::Error::EINVAL) => {}
         Err(nix::Error::ENOENT) => return Ok(()),
-        Err(errno) => return Err(failed("unbind", path, errno)),
+        Err(errno) => return Err(failed("unmount", path, errno)),
     }
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path, error)),

@@ -93,7 +93,7 @@ fn rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Zone)>, Er
     for family in Family::ALL {
         let header = header::<RULE_HEADER_LEN>(family);
         let listed = socket.query(
-            "rules",
+            "routing rules",
             GETRULE,
             NLM_F_DUMP,
             &header,
@@ -189,7 +189,7 @@ pub fn mtu_at(address: IpAddr) -> Result<Option<u32>, Error> {
     let mut mtu = None;
     // Query only this interface, because a node has two interfaces for each container.
     socket.query(
-        "a device",
+        "an interface",
         GETLINK,
         0,
         &link_header(index, 0, 0),
@@ -234,7 +234,7 @@ pub(super) struct Device {
 /// Calls `each` for every network interface.
 pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<(), Error> {
     socket.query(
-        "devices",
+        "interfaces",
         GETLINK,
         NLM_F_DUMP,
         &link_header(0, 0, 0),

@@ -95,10 +95,11 @@ impl Netlink {
     }
 
     fn bound(protocol: SockProtocol, groups: u32) -> Result<Self, Error> {
-        let fd =
-            socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol).map_err(failed("open"))?;
-        bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups)).map_err(failed("bind"))?;
-        setsockopt(&fd, sockopt::ReceiveTimeout, &TimeVal::seconds(5)).map_err(failed("set its timeout"))?;
+        let fd = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)
+            .map_err(failed("open a netlink socket"))?;
+        bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups)).map_err(failed("bind a netlink socket"))?;
+        setsockopt(&fd, sockopt::ReceiveTimeout, &TimeVal::seconds(5))
+            .map_err(failed("set the timeout of a netlink socket"))?;
         // `NETLINK_CAP_ACK` (10) omits the request from error responses, and `NETLINK_EXT_ACK` (11) adds an
         // explanation. Both affect only error messages, so it does not matter if the kernel lacks them.
         for option in [10, 11] {
@@ -120,13 +121,16 @@ impl Netlink {
     /// Enlarges the socket buffers to hold a transaction of `bytes` bytes and its error responses.
     pub(crate) fn enlarge(&self, bytes: usize) -> Result<(), Error> {
         let room = bytes.saturating_mul(2).max(1 << 20);
-        setsockopt(&self.fd, sockopt::SndBufForce, &room).map_err(failed("enlarge its buffer"))?;
-        setsockopt(&self.fd, sockopt::RcvBufForce, &room).map_err(failed("enlarge its buffer"))
+        setsockopt(&self.fd, sockopt::SndBufForce, &room)
+            .map_err(failed("enlarge the send buffer of a netlink socket"))?;
+        setsockopt(&self.fd, sockopt::RcvBufForce, &room)
+            .map_err(failed("enlarge the receive buffer of a netlink socket"))
     }
 
     pub(crate) fn send(&self, bytes: &[u8]) -> Result<(), Error> {
         count(bytes.len());
-        sendto(self.fd.as_raw_fd(), bytes, &NetlinkAddr::new(0, 0), MsgFlags::empty()).map_err(failed("send"))?;
+        sendto(self.fd.as_raw_fd(), bytes, &NetlinkAddr::new(0, 0), MsgFlags::empty())
+            .map_err(failed("send a netlink request"))?;
         Ok(())
     }
 
@@ -144,7 +148,7 @@ impl Netlink {
         let mut buffer = vec![0; RECEIVE_LEN];
         let mut answered = 0;
         while answered < batch.len() {
-            let length = self.receive(&mut buffer, MsgFlags::empty()).map_err(failed("receive"))?;
+            let length = self.receive(&mut buffer, MsgFlags::empty()).map_err(failed("receive a netlink response"))?;
             for message in messages(&buffer[..length]).filter(|m| m.kind == NLMSG_ERROR) {
                 answered += 1;
                 refusals.extend(refusal(message.payload, message.flags, &batch.label(message.sequence)));
@@ -174,7 +178,7 @@ impl Netlink {
                     }
                 }
                 Err(nix::Error::EAGAIN) => return Ok(first),
-                Err(errno) => return Err(failed("receive")(errno)),
+                Err(errno) => return Err(failed("receive a netlink response")(errno)),
             }
         }
     }
@@ -203,11 +207,11 @@ impl Netlink {
         mut each: impl FnMut(&[u8]),
     ) -> Result<(), Error> {
         let mut batch = Batch::default();
-        batch.message(format!("list {what}"), kind, flags, header, content);
+        batch.message(format!("query {what}"), kind, flags, header, content);
         self.send(batch.as_bytes())?;
         let mut buffer = vec![0; RECEIVE_LEN];
         loop {
-            let length = self.receive(&mut buffer, MsgFlags::empty()).map_err(failed("receive"))?;
+            let length = self.receive(&mut buffer, MsgFlags::empty()).map_err(failed("receive a netlink response"))?;
             if length < HEADER_LEN {
                 return Err(Error::Malformed { what });
             }

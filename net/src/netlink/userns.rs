@@ -145,7 +145,7 @@ impl Child {
     fn bind(&self, name: &str, path: &Path) -> Result<(), Error> {
         let source = format!("/proc/{}/ns/{name}", self.pid);
         mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-            .map_err(|errno| failed("bind", path, errno))
+            .map_err(|errno| failed("bind-mount", path, errno))
     }
 }
 
@@ -217,12 +217,12 @@ mod tests {
         assert_ne!(inode("net"), inode("net2"));
         assert_ne!(inode("user"), std::fs::metadata("/proc/self/ns/user").unwrap().ino());
         let owner = nsfs_owner(&path("net"));
-        assert_eq!(owner, inode("user"), "the network belongs to the user namespace");
-        assert!(create(&path("net"), &path("user3"), Owner::New(&map)).is_err(), "what exists is refused");
+        assert_eq!(owner, inode("user"), "the user namespace owns the network namespace");
+        assert!(create(&path("net"), &path("user3"), Owner::New(&map)).is_err(), "an existing path is rejected");
         assert!(!path("user3").exists());
         let bad = IdMap { uids: range(u32::MAX), gids: range(0) };
         assert!(create(&path("net4"), &path("user4"), Owner::New(&bad)).is_err());
-        assert!(!path("net4").exists() && !path("user4").exists(), "nothing stays of what failed");
+        assert!(!path("net4").exists() && !path("user4").exists(), "a failed create leaves no files behind");
         for name in ["net", "user", "net2", "user2"] {
             remove(&path(name)).unwrap();
         }

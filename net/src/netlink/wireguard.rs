@@ -133,7 +133,7 @@ impl Device {
         let socket = Netlink::generic()?;
         let mut family = None;
         let asked = socket.query(
-            "the kernel's WireGuard",
+            "the WireGuard netlink family",
             CONTROLLER,
             0,
             &header(GET_FAMILY),
@@ -178,7 +178,7 @@ impl Device {
     pub(crate) fn held(&self) -> Result<Held, Error> {
         let mut held = Held::default();
         let name = |a: &mut Attributes| a.text(DEVICE_NAME, &self.name);
-        self.socket.query("a WireGuard device", self.family, NLM_F_DUMP, &header(GET_DEVICE), name, |answer| {
+        self.socket.query("a WireGuard interface", self.family, NLM_F_DUMP, &header(GET_DEVICE), name, |answer| {
             let answer = answer.get(HEADER_LEN..).unwrap_or_default();
             held.secret = held.secret.or(attribute(answer, PRIVATE_KEY).and_then(key));
             held.port = attribute(answer, LISTEN_PORT).and_then(|port| read_u16(port, 0)).unwrap_or(held.port);
@@ -206,7 +206,7 @@ impl Device {
     /// Sets the private key and the UDP listen port.
     pub(crate) fn open(&self, secret: &[u8; 32], port: u16) -> Result<(), Error> {
         let mut batch = Batch::default();
-        self.set(&mut batch, format!("have the kernel listen at UDP port {port}"), |a| {
+        self.set(&mut batch, format!("configure WireGuard to listen on UDP port {port}"), |a| {
             a.bytes(PRIVATE_KEY, secret);
             a.bytes(LISTEN_PORT, &port.to_ne_bytes());
         });
@@ -214,7 +214,7 @@ impl Device {
     }
 
     fn peer(&self, batch: &mut Batch, label: &str, key: MeshKey, flags: u32, content: impl FnOnce(&mut Attributes)) {
-        self.set(batch, format!("{label} peer {key}"), |a| {
+        self.set(batch, format!("{label} WireGuard peer {key}"), |a| {
             a.nest(PEERS, |a| {
                 a.nest(0, |a| {
                     a.bytes(PEER_KEY, key.bytes());

@@ -81,17 +81,14 @@ impl Network {
         let forwarded = Family::ALL.into_iter().filter(|family| *family == Family::V4 || has_six(plan));
         all.extend(forwarded.filter_map(netlink::forwarding_off).map(|parameter| Difference {
             part: Part::Setting,
-            what: format!(
-                "{} is 0, and so nothing is forwarded to containers or from them",
-                parameter.replace('/', ".")
-            ),
+            what: format!("{} is 0, so no packets are forwarded to or from containers", parameter.replace('/', ".")),
         }));
         for on in &wanted.attachments {
             let network = wanted.network(on.network).filter(|network| !is_inside(on, network));
             all.extend(network.map(|network| Difference {
                 part: Part::Device,
                 what: format!(
-                    "device {} of container {} on network {} is gone",
+                    "interface {} of container {} on network {} is missing",
                     on.interface,
                     on.container.short(),
                     network.name

@@ -20,11 +20,13 @@ pub(super) fn send(connections: &[(SocketAddr, SocketAddr)]) {
     // With `IPPROTO_RAW`, the caller supplies the IP header (raw(7)).
     let socket = match socket(domain, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw) {
         Ok(socket) => UdpSocket::from(socket),
-        Err(error) => return tracing::debug!(%error, "clients of connections that were cut are not told"),
+        Err(error) => {
+            return tracing::debug!(%error, "failed to open a raw socket to reset the clients of stale connections");
+        }
     };
     for (client, server) in connections {
         if let Err(error) = socket.send_to(&packet(*server, *client), SocketAddr::new(client.ip(), 0)) {
-            tracing::debug!(%client, %error, "the client of a connection that was cut is not told");
+            tracing::debug!(%client, %error, "failed to reset the client of a stale connection");
         }
     }
 }

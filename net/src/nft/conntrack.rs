@@ -44,7 +44,7 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
     let socket = Netlink::netfilter()?;
     let (mut stale, mut standing) = (Vec::new(), Vec::new());
     socket.query(
-        "connections",
+        "conntrack entries",
         GET,
         NLM_F_DUMP,
         &header,
@@ -62,7 +62,7 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
     )?;
     let mut batch = Batch::default();
     for entry in &stale {
-        batch.message("delete a connection", DELETE, NLM_F_ACK, &header, |a| {
+        batch.message("delete a conntrack entry", DELETE, NLM_F_ACK, &header, |a| {
             a.bytes(TUPLE_ORIG | 0x8000, &entry.original);
             if let Some(zone) = &entry.zone {
                 a.bytes(ZONE, zone);

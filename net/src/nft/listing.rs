@@ -54,24 +54,24 @@ impl Listing {
     pub fn differences(&self, found: &Self, ruleset: &Ruleset) -> Vec<String> {
         let table = format!("table {} {}", word(ruleset.sight), ruleset.table);
         if found.chains.is_empty() && !self.chains.is_empty() {
-            return vec![format!("{table} is gone")];
+            return vec![format!("{table} is missing")];
         }
         let mut all = Vec::new();
         for (name, digest) in &self.chains {
             match found.chains.get(name) {
-                None => all.push(format!("chain {name} of {table} is gone")),
-                Some(other) if other != digest => all.push(format!("chain {name} of {table} has other rules")),
+                None => all.push(format!("chain {name} of {table} is missing")),
+                Some(other) if other != digest => all.push(format!("chain {name} of {table} was modified")),
                 Some(_) => {}
             }
         }
         for (name, elements) in &self.sets {
             let Some(found) = found.sets.get(name) else {
-                all.push(format!("set {name} of {table} is gone"));
+                all.push(format!("set {name} of {table} is missing"));
                 continue;
             };
             let (lacks, has) = (elements.difference(found).count(), found.difference(elements).count());
             if (lacks, has) != (0, 0) {
-                all.push(format!("set {name} of {table} lacks {lacks} elements and has {has} strange ones"));
+                all.push(format!("set {name} of {table} has {lacks} missing and {has} unexpected elements"));
             }
         }
         all
@@ -198,13 +198,13 @@ mod tests {
             wanted.differences(&found, &ruleset)
         };
         assert_eq!(tell(|_| {}), [""; 0]);
-        assert_eq!(tell(|found| found.chains.clear()), ["table ip orca_x is gone"]);
+        assert_eq!(tell(|found| found.chains.clear()), ["table ip orca_x is missing"]);
         assert_eq!(
             tell(|found| {
                 found.chains.insert("forward".into(), 2);
                 found.chains.remove("input");
             }),
-            ["chain forward of table ip orca_x has other rules", "chain input of table ip orca_x is gone"]
+            ["chain forward of table ip orca_x was modified", "chain input of table ip orca_x is missing"]
         );
         assert_eq!(
             tell(|found| {
@@ -213,9 +213,9 @@ mod tests {
                 found.sets.remove("hairpin");
             }),
             [
-                "set hairpin of table ip orca_x is gone",
-                "set members of table ip orca_x lacks 4 elements and has 0 strange ones",
-                "set subnets of table ip orca_x lacks 0 elements and has 1 strange ones"
+                "set hairpin of table ip orca_x is missing",
+                "set members of table ip orca_x has 4 missing and 0 unexpected elements",
+                "set subnets of table ip orca_x has 0 missing and 1 unexpected elements"
             ]
         );
     }

@@ -85,7 +85,7 @@ pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
     in_place().or_else(|error| {
         // Another process added something that cannot be changed in place, such as a chain with the same name on
         // another hook.
-        tracing::debug!(%error, "the packet filter's table is made anew");
+        tracing::debug!(%error, "failed to update the nftables tables in place; recreating them");
         make_anew(tables.iter().map(|(_, ruleset)| *ruleset))
     })
 }
@@ -155,7 +155,7 @@ pub(crate) fn sees_links(plan: &NodePlan) -> bool {
         let ruleset = Ruleset::of_links(Family::V4, None, &NodePlan::empty(plan.node_key.clone()));
         let sees = takes(&Ruleset { table: format!("{}_try", ruleset.table), ..ruleset });
         if !sees {
-            tracing::warn!("the kernel has no nftables for bridges: containers on one bridge device can take each other's addresses");
+            tracing::warn!("the kernel does not support nftables for bridges: containers on the same bridge can spoof each other's addresses");
         }
         sees
     })
@@ -176,8 +176,8 @@ pub fn generation() -> Result<u32, Error> {
         let value = payload.get(4..).and_then(|body| attribute(body, 1));
         number = value.and_then(|value| Some(u32::from_be_bytes(value.try_into().ok()?)));
     };
-    Netlink::netfilter()?.query("the packet filter's generation", GETGEN, 0, &generic(0, 0), |_| {}, each)?;
-    number.ok_or(Error::Malformed { what: "the packet filter's generation" })
+    Netlink::netfilter()?.query("the nftables generation", GETGEN, 0, &generic(0, 0), |_| {}, each)?;
+    number.ok_or(Error::Malformed { what: "the nftables generation" })
 }
 
 /// Returns the number of nftables transactions that this thread has committed.
@@ -187,7 +187,7 @@ pub(crate) fn commits() -> u32 {
 
 fn begin() -> Batch {
     let mut batch = Batch::default();
-    batch.message("begin a transaction", BATCH_BEGIN, 0, &generic(0, 10), |_| {});
+    batch.message("begin an nftables transaction", BATCH_BEGIN, 0, &generic(0, 10), |_| {});
     batch
 }
 
@@ -195,12 +195,12 @@ fn begin() -> Batch {
 fn clear(batch: &mut Batch, sight: Sight, table: &str) {
     let name = |a: &mut crate::netlink::message::Attributes| a.text(TABLE_NAME, table);
     let (header, word) = (generic(number(sight), 0), word(sight));
-    batch.message(format!("add table {word} {table}"), NEWTABLE, NLM_F_CREATE, &header, name);
-    batch.message(format!("delete table {word} {table}"), DELTABLE, 0, &header, name);
+    batch.message(format!("add nftables table {word} {table}"), NEWTABLE, NLM_F_CREATE, &header, name);
+    batch.message(format!("delete nftables table {word} {table}"), DELTABLE, 0, &header, name);
 }
 
 fn commit(mut batch: Batch) -> Result<(), Error> {
-    batch.message("commit a transaction", BATCH_END, 0, &generic(0, 10), |_| {});
+    batch.message("commit an nftables transaction", BATCH_END, 0, &generic(0, 10), |_| {});
     let socket = Netlink::netfilter()?;
     socket.enlarge(batch.as_bytes().len())?;
     socket.send(batch.as_bytes())?;

@@ -76,7 +76,9 @@ pub fn changes(told: Option<&[Peer]>, wanted: &[Peer], held: &[Known], now: Dura
     let mut changes = Changes::default();
     for key in held.keys().filter(|key| !wanted.contains_key(key)) {
         if is_known && !told.contains_key(key) {
-            changes.drift.push(format!("peer {key}, which is no node, was added to the node's WireGuard device"));
+            changes
+                .drift
+                .push(format!("peer {key}, which is not a cluster node, was added to the node's WireGuard device"));
         }
         changes.steps.push(Step::Remove(*key));
     }

@@ -285,12 +285,12 @@ mod tests {
                 observed.led.extend(ways.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))));
             }
             Action::AddForeign { prefix, source, device } => {
-                assert!(observed.loopback.contains(source), "the kernel refuses a source that is not there");
-                assert!(observed.devices.contains(device), "there is no device");
+                assert!(observed.loopback.contains(source), "the kernel rejects an unassigned source address");
+                assert!(observed.devices.contains(device), "the route's device does not exist");
                 observed.foreign.insert(*prefix, *source);
             }
             Action::Link(network) => match &network.link {
-                Link::Routed => panic!("nothing to make"),
+                Link::Routed => panic!("a routed network has no device to create"),
                 Link::Bridge { .. } => {
                     let bridge = plan.node_key.bridge(network.id);
                     observed.devices.insert(bridge.clone());
@@ -310,7 +310,7 @@ mod tests {
             }
             Action::AddAddress(address) => assert!(observed.loopback.insert(*address)),
             Action::AddSubnet { subnet, source } => {
-                assert!(observed.loopback.contains(source), "the kernel refuses a source that is not there");
+                assert!(observed.loopback.contains(source), "the kernel rejects an unassigned source address");
                 observed.subnets.insert(*subnet, *source);
             }
             Action::Attach { attachment, network, adopt } => {

@@ -95,41 +95,41 @@ pub fn drift(key: &NodeKey, left: &Observed, found: &Observed) -> Vec<Difference
     let mut note = |part, what: String| all.push(Difference { part, what });
     let gone: BTreeSet<&String> =
         left.devices.difference(&found.devices).chain(left.marked.difference(&found.marked)).collect();
-    gone.iter().for_each(|device| note(Part::Device, format!("device {device} is gone")));
+    gone.iter().for_each(|device| note(Part::Device, format!("device {device} is missing")));
     let is_ours = |device: &&String| left.devices.contains(*device) || left.marked.contains(*device);
     let off: BTreeSet<&String> = found.down.iter().filter(is_ours).collect();
-    off.iter().for_each(|device| note(Part::Device, format!("device {device} is switched off")));
+    off.iter().for_each(|device| note(Part::Device, format!("device {device} is down")));
     let is_there = |device: &String| !gone.contains(device) && !off.contains(device);
 
     let addresses: BTreeSet<_> = left.loopback.difference(&found.loopback).collect();
-    addresses.iter().for_each(|address| note(Part::Address, format!("address {address} of device lo is gone")));
+    addresses.iter().for_each(|address| note(Part::Address, format!("address {address} of device lo is missing")));
     for (subnet, source) in &left.subnets {
         if found.subnets.get(subnet) != Some(source) && !addresses.contains(source) {
-            note(Part::Route, format!("the route to {subnet} on this node is gone"));
+            note(Part::Route, format!("the local route to {subnet} is missing"));
         }
     }
     for (prefix, source) in &left.foreign {
         let went_along = addresses.contains(source) || !is_there(&key.mesh());
         if found.foreign.get(prefix) != Some(source) && !went_along {
-            note(Part::Route, format!("the route to {prefix} at another node is gone"));
+            note(Part::Route, format!("the route to {prefix} on another node is missing"));
         }
     }
     for (address, device) in left.at.iter().filter(|(_, device)| is_there(device)) {
         // The kernel deletes a route when its source address is removed.
         let went_along = addresses.iter().any(|lost| Family::of(**lost) == Family::of(*address));
         if found.at.get(address) != Some(device) && !went_along {
-            note(Part::Route, format!("address {address} is no longer at device {device}"));
+            note(Part::Route, format!("address {address} is no longer routed or assigned to device {device}"));
         }
     }
     for (port, bridge) in left.ports.iter().filter(|(port, bridge)| is_there(port) && is_there(bridge)) {
         if found.ports.get(port) != Some(bridge) {
-            note(Part::Device, format!("device {port} is no port of bridge {bridge} any more"));
+            note(Part::Device, format!("device {port} is no longer attached to bridge {bridge}"));
         }
     }
     if is_there(&key.ingress()) {
         for (family, zone) in left.led.difference(&found.led) {
             let word = if *family == Family::V4 { "IPv4" } else { "IPv6" };
-            note(Part::Rule, format!("{word} packets of mark {:#x} are not led to their node any more", zone.mark()));
+            note(Part::Rule, format!("{word} packets with mark {:#x} are no longer routed to their node", zone.mark()));
         }
     }
     all
@@ -165,21 +165,21 @@ mod tests {
                 found.devices.remove(&device);
                 found.at.retain(|_, at| *at != device);
             }),
-            [format!("device {device} is gone")],
-            "its routes went with it"
+            [format!("device {device} is missing")],
+            "the device's routes must not be reported separately"
         );
         assert_eq!(
             words(&left, |found| {
                 found.down.insert(device.clone());
                 found.at.retain(|_, at| *at != device);
             }),
-            [format!("device {device} is switched off")]
+            [format!("device {device} is down")]
         );
         assert_eq!(
             words(&left, |found| {
                 found.at.remove(&ip("10.1.0.5"));
             }),
-            [format!("address 10.1.0.5 is no longer at device {device}")]
+            [format!("address 10.1.0.5 is no longer routed or assigned to device {device}")]
         );
         assert_eq!(
             words(&left, |found| {
@@ -187,13 +187,13 @@ mod tests {
                 found.subnets.remove(&subnet("10.1.0.0/24"));
                 found.foreign.retain(|prefix, _| !prefix.is_ipv4());
             }),
-            ["address 10.1.0.1 of device lo is gone"]
+            ["address 10.1.0.1 of device lo is missing"]
         );
         assert_eq!(
             words(&left, |found| {
                 let _ = found.foreign.remove(&subnet("10.1.0.64/26"));
             }),
-            ["the route to 10.1.0.64/26 at another node is gone"]
+            ["the route to 10.1.0.64/26 on another node is missing"]
         );
         let mark = |found: &mut Observed| found.led.pop_first();
         assert_eq!(

@@ -114,7 +114,7 @@ impl<'de> Deserialize<'de> for NodeKey {
         if text.len() == KEY_LEN && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'z')) {
             return Ok(Self(text));
         }
-        Err(serde::de::Error::custom("a node key is six characters of 0-9 and a-z"))
+        Err(serde::de::Error::custom("invalid node key: expected six characters from 0-9 and a-z"))
     }
 }
 

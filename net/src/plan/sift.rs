@@ -128,7 +128,7 @@ mod tests {
         let on = |c, n| Item::of(&attachment(c, n, "eth0"));
         let port = Item::Port(Protocol::Tcp, 8080, Some(Family::V4.unspecified()));
         assert_eq!(faults, [on(9, 1), Item::Vip(address(1, 5)), on(7, 1), port]);
-        assert_eq!(plan, sound, "and nobody is led to where nobody can be");
+        assert_eq!(plan, sound, "backends outside the plan's networks must be removed too");
     }
 
     proptest! {

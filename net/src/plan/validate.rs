@@ -22,7 +22,7 @@ impl Display for Owner<'_> {
         match self {
             Self::Gateway(network) => write!(f, "the gateway of network {}", network.name),
             Self::Container(on) => write!(f, "container {}", on.container.short()),
-            Self::Vip(address) => write!(f, "virtual address {address}"),
+            Self::Vip(address) => write!(f, "virtual IP {address}"),
         }
     }
 }

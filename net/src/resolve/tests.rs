@@ -84,7 +84,7 @@ fn the_asker_decides_what_a_name_means() {
     assert_eq!(ask(1, "web", Kind::A), address("10.1.0.2"));
     assert_eq!(ask(3, "web", Kind::A), address("10.2.0.9"));
     assert_eq!(ask(3, "web", Kind::Aaaa), address("fd00:2::9"));
-    assert_eq!(ask(1, "web", Kind::Aaaa), address("fd00:2::9"), "of the first network that has one");
+    assert_eq!(ask(1, "web", Kind::Aaaa), address("fd00:2::9"), "the first network with an AAAA record must win");
     assert_eq!(ask(1, "db", Kind::A), address("10.2.0.5"));
     assert_eq!(ask(2, "db", Kind::A), Outcome::Forward);
     assert_eq!(ask(9, "web", Kind::A), Outcome::Refused);
@@ -97,7 +97,7 @@ fn a_link_is_the_askers_own_name_for_another() {
     tables.askers.get_mut(&id(1)).unwrap().links = links.into();
     let ask = |asker, name| lookup(&tables, id(asker), name, Kind::A, 0);
     assert_eq!(ask(1, "Database"), address("10.2.0.5"));
-    assert_eq!(ask(3, "database"), Outcome::NxDomain, "nobody else's");
+    assert_eq!(ask(3, "database"), Outcome::NxDomain, "other containers must not see the link");
     assert_eq!(ask(1, "gone"), Outcome::Forward);
 }
 

@@ -145,7 +145,7 @@ mod tests {
             let set = next.sets.iter_mut().find(|set| set.name == change.set).unwrap();
             let mut elements: BTreeSet<Element> = set.elements.iter().cloned().collect();
             let room = set.capacity as usize - elements.len();
-            assert!(change.added.len() <= room, "the kernel would have no room");
+            assert!(change.added.len() <= room, "the update exceeds the set's capacity");
             change.removed.iter().for_each(|element| assert!(elements.remove(*element)));
             change.added.iter().for_each(|element| assert!(elements.insert((*element).clone())));
             set.elements = elements.into_iter().collect();

@@ -188,7 +188,7 @@ mod tests {
         assert!(!changed(|plan| plan.vips[0].backends.push("10.1.0.9".parse().unwrap())));
         assert!(!changed(|plan| drop(plan.vips.pop())));
         assert!(changed(|plan| plan.vips[0].backends.truncate(1)));
-        assert!(changed(|plan| plan.vips[1].backends.push("10.2.0.7".parse().unwrap())), "the first");
+        assert!(changed(|plan| plan.vips[1].backends.push("10.2.0.7".parse().unwrap())), "first backend of a VIP");
         assert!(changed(|plan| plan.ports[0].protocol = Protocol::Udp), "newly published");
     }
 
@@ -277,7 +277,7 @@ mod tests {
         };
         assert_eq!(stale(&plan, &[address]), [true; 2]);
         plan.draining.insert(address);
-        assert_eq!(stale(&plan, &[]), [false, true], "who has said all may still wait for an answer");
+        assert_eq!(stale(&plan, &[]), [false, true], "a half-closed client may still be waiting for a reply");
         plan.draining.clear();
         plan.vips[0].backends.push(address);
         assert_eq!(stale(&plan, &[]), [false; 2]);

@@ -68,7 +68,7 @@ impl Rule {
             None | Some('a') => Ok(None),
             Some('b') => Ok(Some(1)),
             Some('c' | 'u') => Ok(Some(2)),
-            Some(other) => Err(ShimError::DeviceRule(format!("its type {other:?} is none of a, b, c"))),
+            Some(other) => Err(ShimError::DeviceRule(format!("unknown type {other:?}: expected a, b or c"))),
         }
     }
 
@@ -77,7 +77,7 @@ impl Rule {
             'm' => Ok(1),
             'r' => Ok(2),
             'w' => Ok(4),
-            other => Err(ShimError::DeviceRule(format!("its access {other:?} is none of r, w, m"))),
+            other => Err(ShimError::DeviceRule(format!("unknown access {other:?}: expected r, w or m"))),
         };
         match self.access.as_deref() {
             None | Some("") => Ok(EVERY_ACCESS),
@@ -166,7 +166,8 @@ pub fn restrict(dir: &Path, rules: &[Rule]) -> Result<()> {
         return Ok(());
     }
     let group = File::open(dir).map_err(ShimError::io("open cgroup", dir))?;
-    let filter = load(&code).map_err(ShimError::system("load the device filter (a kernel with CONFIG_CGROUP_BPF)"))?;
+    let filter =
+        load(&code).map_err(ShimError::system("load the device filter (requires a kernel with CONFIG_CGROUP_BPF)"))?;
     attach(&group, &filter).map_err(ShimError::system("attach the device filter"))
 }
 
@@ -279,11 +280,14 @@ mod tests {
         ];
         let code = program(&rules).unwrap();
         let may = |kind, access, major, minor| run(&code, kind, access, major, minor);
-        assert!(may(2, 7, 1, 3), "null");
-        assert!(may(2, 1, 10, 200), "any node may be made");
-        assert!(!may(2, 2, 10, 200), "but not read");
-        assert!(may(1, 2, 8, 17) && !may(1, 6, 8, 17) && !may(1, 4, 8, 17), "reading disks");
-        assert!(!may(2, 4, 1, 9) && !may(2, 5, 1, 9) && may(2, 1, 1, 9), "writing is denied, whatever else is wanted");
+        assert!(may(2, 7, 1, 3), "/dev/null must be allowed");
+        assert!(may(2, 1, 10, 200), "mknod must be allowed for any character device");
+        assert!(!may(2, 2, 10, 200), "mknod access must not imply read access");
+        assert!(may(1, 2, 8, 17) && !may(1, 6, 8, 17) && !may(1, 4, 8, 17), "disks must be read-only");
+        assert!(
+            !may(2, 4, 1, 9) && !may(2, 5, 1, 9) && may(2, 1, 1, 9),
+            "any access that includes write must be denied"
+        );
     }
 
     #[test]

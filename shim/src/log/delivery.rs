@@ -147,7 +147,7 @@ impl Delivery {
 
     fn note_broken(&mut self, error: &io::Error, now: Instant) {
         if self.stalled_since.is_none() && !self.is_down {
-            self.complaint = Some(format!("lines cannot be sent to {}: {error}", self.target));
+            self.complaint = Some(format!("failed to send logs to {}: {error}", self.target));
         }
         self.link = None;
         self.retry_at = Some(now + RETRY);
@@ -165,7 +165,8 @@ impl Delivery {
         let lost = self.queue.len() as u64;
         if !self.is_down {
             let target = &self.target;
-            self.complaint = Some(format!("{target} took nothing for {STALL:?}: lines are dropped until it does"));
+            self.complaint =
+                Some(format!("{target} accepted no log messages for {STALL:?}; dropping messages until it recovers"));
         }
         self.dropped += lost;
         (self.queue, self.bytes) = (VecDeque::new(), 0);
@@ -276,7 +277,7 @@ mod tests {
             delivery.push(vec![b'y'; PATIENCE_BUFFER]);
         }
         assert!(!delivery.is_full());
-        assert_eq!(delivery.dropped(), 2, "one waits to see whether the server is up again");
+        assert_eq!(delivery.dropped(), 2, "one message must stay queued to detect recovery");
     }
 
     #[test]

@@ -64,7 +64,10 @@ impl Link {
         let tls = match target {
             Target::Syslog(SyslogAddress::Tls(_), Some(options)) => Some(Box::new(Tls::new(options)?)),
             Target::Syslog(SyslogAddress::Tls(_), None) => {
-                return Err(io::Error::new(ErrorKind::InvalidInput, "nobody said whom to trust"));
+                return Err(io::Error::new(
+                    ErrorKind::InvalidInput,
+                    "TLS options are missing for a tcp+tls syslog address",
+                ));
             }
             _ => None,
         };
@@ -145,7 +148,10 @@ impl Link {
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         let files = [file.as_fd()];
         if !ancillary.push(SendAncillaryMessage::ScmRights(&files)) {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "no room for a descriptor"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "control message buffer is too small for a file descriptor",
+            ));
         }
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
         match sendmsg(&self.socket, &[IoSlice::new(&[])], &mut ancillary, flags) {

@@ -178,7 +178,7 @@ fn config(options: &SyslogTls) -> io::Result<ClientConfig> {
         None => Ok(builder.with_no_client_auth()),
         Some((cert, key)) => {
             let secret = PrivateKeyDer::from_pem_slice(&read(key)?);
-            let secret = secret.map_err(|_| of(key, "it holds no private key"))?;
+            let secret = secret.map_err(|_| of(key, "no private key found"))?;
             builder.with_client_auth_cert(certificates(cert)?, secret).map_err(invalid)
         }
     }
@@ -199,7 +199,7 @@ fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(of(path, "it is no PEM file of certificates")),
+        _ => Err(of(path, "no valid PEM certificates found")),
     }
 }
 

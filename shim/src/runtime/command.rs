@@ -21,7 +21,7 @@ pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
     let Some(name) = args.first().filter(|name| !name.is_empty()) else {
         return Err((
             ErrorClass::CommandNotFound,
-            "no command is given: config.json's process.args is empty".to_owned(),
+            "no command specified: process.args in config.json is empty".to_owned(),
         ));
     };
     if name.contains('/') {

@@ -129,7 +129,7 @@ impl Embedded {
 
 impl Runtime for Embedded {
     fn create(&mut self, io: ProcessIo) -> Result<Launched> {
-        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("make", &self.state_dir))?;
+        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
         let (mut outcome, write) = report::channel()?;
         report::capture_causes(write.as_raw_fd());
         let own_score = oom_score_adj();
@@ -213,7 +213,7 @@ fn run_each(hooks: Vec<Hook>, state: &State) {
     for hook in hooks {
         let path = hook.path().clone();
         if let Err(error) = run_hooks(Some(&vec![hook]), Some(state), None, None, None) {
-            tracing::warn!(hook = %path.display(), %error, "a hook failed");
+            tracing::warn!(hook = %path.display(), %error, "failed to run hook");
         }
     }
 }

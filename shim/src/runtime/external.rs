@@ -80,7 +80,7 @@ impl External {
         let mut child = command.process_group(0).spawn().map_err(ShimError::io("run", &self.program))?;
         let Some(status) = ended_within(&mut child, self.limit)? else {
             let message = format!(
-                "{} did not {action} it within {} s, and was killed; try it by hand, or use another runtime",
+                "{} {action} timed out after {} s and was killed; run it manually to investigate, or use another runtime",
                 self.program.display(),
                 self.limit.as_secs_f64()
             );
@@ -120,7 +120,8 @@ impl External {
         done?;
         let terminal = console.map(|listener| listener.accept(CONSOLE_LIMIT)).transpose()?;
         let text = std::fs::read_to_string(&pid_file).map_err(ShimError::io("read", &pid_file))?;
-        let message = || ShimError::Runtime { action, message: format!("it wrote {text:?} as a process number") };
+        let message =
+            || ShimError::Runtime { action, message: format!("invalid PID {text:?} in the runtime's PID file") };
         // kill(2) would treat 0 and negative values as process groups.
         let pid = text.trim().parse().ok().filter(|pid| *pid > 0).ok_or_else(message)?;
         Ok((pid, terminal))
@@ -160,7 +161,7 @@ fn end_of(log: &Path) -> std::io::Result<Vec<u8>> {
 
 impl Runtime for External {
     fn create(&mut self, io: ProcessIo) -> Result<Launched> {
-        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("make", &self.state_dir))?;
+        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
         let (outcome, write) = report::channel()?;
         let mut command = self.command();
         command.arg("create").arg("--bundle").arg(&self.config_dir);
@@ -239,7 +240,7 @@ pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
     let entry = resolved.strip_prefix("/proc/").and_then(|rest| rest.split('/').next());
     let is_process = |name: &str| matches!(name, "self" | "thread-self") || name.parse::<u32>().is_ok();
     if entry.is_some_and(is_process) || is_within(&resolved, "/dev/fd") {
-        return Err(fault(std::io::Error::other("it could lead outside the container's root file system")));
+        return Err(fault(std::io::Error::other("it could resolve outside the container's root file system")));
     }
     Ok(resolved)
 }
@@ -299,7 +300,7 @@ mod tests {
         let mut runtime = External::new(&program, "id", dir.path(), dir.path(), template);
         runtime.limit = Duration::from_millis(200);
         let error = runtime.run("create", runtime.command()).unwrap_err().to_string();
-        assert!(error.contains("stuck did not create it within 0.2 s"), "{error}");
+        assert!(error.contains("stuck create timed out after 0.2 s"), "{error}");
         runtime.limit = Duration::from_secs(60);
         std::fs::write(&program, "#!/bin/sh\nexit 3\n").unwrap();
         let error = runtime.run("start", runtime.command()).unwrap_err().to_string();

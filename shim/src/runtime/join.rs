@@ -61,7 +61,7 @@ impl Join<'_> {
             ProcessIo::Streams { stdin, stdout, stderr } => (ChildIo::Streams([stdin, stdout, stderr]), None),
             ProcessIo::Terminal => {
                 let (ours, theirs) =
-                    std::os::unix::net::UnixStream::pair().map_err(ShimError::system("make a socket pair"))?;
+                    std::os::unix::net::UnixStream::pair().map_err(ShimError::system("create a socket pair"))?;
                 (ChildIo::Console(theirs.into()), Some(ours.into()))
             }
         };
@@ -116,7 +116,7 @@ impl Join<'_> {
             crate::isolate::set_oom_score_adj(score.into());
         }
         let syscall = create_syscall();
-        nix::unistd::setsid().map_err(|errno| failed("make a session", &errno))?;
+        nix::unistd::setsid().map_err(|errno| failed("create a session", &errno))?;
         for rlimit in self.process.rlimits().iter().flatten() {
             syscall.set_rlimit(rlimit).map_err(|error| failed("set a resource limit", &error))?;
         }
@@ -158,7 +158,7 @@ impl Join<'_> {
                     .map_err(|error| failed("set up a terminal", &error))?;
                 if let Some(size) = self.terminal_size {
                     crate::terminal::resize(std::io::stdin(), size)
-                        .map_err(|error| failed("size the terminal", &error))?;
+                        .map_err(|error| failed("set the terminal size", &error))?;
                 }
             }
         }

@@ -134,7 +134,9 @@ impl Client {
             return;
         }
         if !lossless && self.output.len() + bytes.len() > OUTPUT_LIMIT {
-            let reason = format!("this client is more than {OUTPUT_LIMIT} bytes behind; read on in the log");
+            let reason = format!(
+                "this client is more than {OUTPUT_LIMIT} bytes behind; read the remaining output from the container's log"
+            );
             self.reply(&Reply::Dropped { reason });
             self.closing = true;
         } else {

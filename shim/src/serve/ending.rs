@@ -128,7 +128,7 @@ impl Supervisor {
         let durable = self.spec.snapshot.as_ref().is_none_or(|snapshot| !snapshot.volatile);
         while let Err(error) = self.bundle.write_exit_record(&record, durable) {
             // The record is not lost while the shim runs. Send it to clients and retry until the write succeeds.
-            self.complain(&format!("{error}; trying again ({EXIT_FILE})"));
+            self.complain(&format!("{error}; retrying ({EXIT_FILE})"));
             self.accept();
             self.say_goodbye(&Reply::Exit(record.clone()));
             std::thread::sleep(RETRY);

@@ -32,7 +32,7 @@ impl Watch {
     /// Fails if the process has run out of file descriptors.
     pub fn new(lease: Lease) -> Result<Self> {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
-        let timer = timer.map_err(ShimError::system("make a timer"))?;
+        let timer = timer.map_err(ShimError::system("create a timer"))?;
         let watch = Self { lease, timer };
         watch.is_over();
         Ok(watch)
@@ -76,7 +76,7 @@ impl Supervisor {
         if !self.lease.as_ref().is_some_and(Watch::is_over) || matches!(self.phase, Phase::Ended) {
             return;
         }
-        self.complain("its node has lost the lease that this container runs by: killing it");
+        self.complain("the node's lease has expired; killing the container");
         if let Err(error) = self.kill(super::clients::Role::Control, libc::SIGKILL, true) {
             self.complain(&error.to_string());
         }

@@ -64,7 +64,12 @@ impl Supervisor {
         match self.role(id) {
             Role::Attached { stdin: true, .. } => self.feed_container(bytes),
             Role::Exec(exec) => self.feed_exec(exec, bytes),
-            _ => return Err(ShimError::Misplaced { what: "a stdin frame", why: "attach with stdin, or exec, first" }),
+            _ => {
+                return Err(ShimError::Misplaced {
+                    what: "a stdin frame",
+                    why: "attach with stdin or start an exec first",
+                });
+            }
         }
         Ok(())
     }
@@ -77,7 +82,7 @@ impl Supervisor {
     fn decide(&mut self, id: u64, request: Request) -> Result<Option<Reply>> {
         let role = self.role(id);
         if role == Role::New && !matches!(request, Request::Hello { .. }) {
-            return Err(ShimError::Misplaced { what: "a request", why: "say hello first" });
+            return Err(ShimError::Misplaced { what: "a request", why: "send a hello request first" });
         }
         match request {
             Request::Hello { version } => return self.greet(id, version).map(Some),
@@ -97,7 +102,10 @@ impl Supervisor {
             Request::Kill { signal, all } => self.kill(role, signal, all)?,
             Request::Exec(request) => {
                 if role != Role::Control {
-                    return Err(ShimError::Misplaced { what: "exec", why: "this connection is a stream already" });
+                    return Err(ShimError::Misplaced {
+                        what: "exec",
+                        why: "this connection is already attached to a process",
+                    });
                 }
                 self.exec(id, &request)?;
                 return Ok(None);
@@ -140,7 +148,10 @@ impl Supervisor {
 
     fn attach(&mut self, id: u64, role: Role, attached: Role) -> Result<Reply> {
         if role != Role::Control {
-            return Err(ShimError::Misplaced { what: "attach", why: "this connection is a stream already" });
+            return Err(ShimError::Misplaced {
+                what: "attach",
+                why: "this connection is already attached to a process",
+            });
         }
         if matches!(self.phase, Phase::Ended) {
             return Err(self.wrong_state("attach"));

@@ -49,7 +49,7 @@ pub fn make(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) -> Result<
     if terminal {
         return Ok((ProcessIo::Terminal, ContainerIo::Terminal));
     }
-    let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(ShimError::system("make a pipe"));
+    let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(ShimError::system("create a pipe"));
     let (their_stdin, our_stdin) = match stdin {
         // crun changes the owner of stdin to the container's user, so it must not get the host's /dev/null. An empty
         // pipe also gives end of file immediately.
@@ -95,7 +95,7 @@ pub fn connect(io: ContainerIo, master: Option<OwnedFd>, size: Option<TerminalSi
     };
     for fd in [&stdin, &stdout, &stderr].into_iter().flatten() {
         let set = fcntl_getfl(fd).and_then(|flags| fcntl_setfl(fd, flags | OFlags::NONBLOCK));
-        set.map_err(ShimError::system("prepare a stream"))?;
+        set.map_err(ShimError::system("make a stream non-blocking"))?;
     }
     let sink =
         stdin.map(|fd| Sink { fd: fd.into(), pending: Backlog::new(), closing: false, is_terminal, grown: false });

@@ -28,25 +28,25 @@ fn the_file_system() {
             "tmpfs /t tmpfs ro,nosuid,nodev,noexec,relatime,size=64k,mode=700 0 0\n",
         ),
         row(
-            "mounts: a bind, read-only",
+            "mounts: read-only bind",
             mount(json!({"destination": "/s", "type": "bind", "source": "SHARED", "options": ["rbind", "ro"]})),
             "cat /s/file; { echo > /s/file; } 2>&1 || echo refused",
             "shared\nsh: can't create /s/file: Read-only file system\nrefused\n",
         ),
         row(
-            "mounts: a bind of a file",
+            "mounts: bind of a single file",
             mount(json!({"destination": "/etc/one", "type": "bind", "source": "SHARED/file", "options": ["bind"]})),
             "cat /etc/one",
             "shared\n",
         ),
         row(
-            "mounts: a bind at /dev shows what is there, and changes nothing",
+            "mounts: a bind at /dev is visible and not modified",
             with_hosts_devices,
             "ls /dev; grep -c ' /dev/shm ' /proc/mounts",
             "file\nnull\nshm\n1\n",
         ),
         row(
-            "mounts: in their order",
+            "mounts: applied in order",
             |config| {
                 let mounts = config["mounts"].as_array_mut().unwrap();
                 mounts.push(json!({"destination": "/t", "type": "tmpfs", "source": "tmpfs"}));
@@ -83,7 +83,7 @@ fn the_file_system() {
             "crw-r----- 33 34 1, 5\n",
         ),
         row(
-            "linux.rootfsPropagation: mounts stay inside",
+            "linux.rootfsPropagation: the root mount is not shared by default",
             |_| {},
             "grep ' / / ' /proc/self/mountinfo | grep -c shared: || true",
             "0\n",
@@ -109,7 +109,7 @@ fn mount_options() {
         shown(&["strictatime"], "rw"),
         shown(&["nodiratime"], "rw,nodiratime,relatime"),
         row(
-            "a destination that is not absolute is taken from /",
+            "a relative destination is resolved from /",
             mount(json!({"destination": "t", "type": "tmpfs", "source": "tmpfs"})),
             "grep -c ' /t ' /proc/mounts",
             "1\n",
@@ -160,7 +160,7 @@ fn what_the_host_mounts_later() {
         "name=$({HOOK}); for at in /own /own/hosts /alone; do grep -c \" $at/$name \" /proc/self/mountinfo; done; true"
     );
     hold(vec![row(
-        "mounts: private ones are apart from the host, rslave within them is not",
+        "mounts: private binds receive no host mounts, but an rslave bind inside one does",
         change,
         script,
         "0\n1\n0\n",
@@ -207,11 +207,11 @@ fn mounts_below_a_shared_bind_are_seen_on_both_sides() {
         other => panic!("{other:?}"),
     };
     let message = failure(sandbox.launch());
-    assert!(message.contains("is not a shared mount; `mount --make-shared /"), "{message}");
+    assert!(message.contains("is not a shared mount; run `mount --make-shared /"), "{message}");
 
     let _mount = SharedMount::new(&shared);
     sandbox.started();
-    until("the host sees the container's", || shared.join("own/x").exists());
+    until("the container's mount appears on the host", || shared.join("own/x").exists());
     run("mount", &["-t", "tmpfs", "hosts"], &shared.join("hosts"));
     std::fs::write(shared.join("hosts/y"), "").unwrap();
     sandbox.wait();

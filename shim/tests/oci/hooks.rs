@@ -41,16 +41,16 @@ fn hooks() {
     };
     let with_uts = "test $(cat /s/hook) = $(readlink /proc/self/ns/uts) && echo its own || echo the hosts";
     hold(vec![
-        row("in their order", in_order, "cat /s/hook", "one\ntwo\n"),
+        row("hooks run in order", in_order, "cat /s/hook", "one\ntwo\n"),
         row("prestart", hook("prestart", "echo ran > SHARED/hook"), "cat /s/hook", "ran\n"),
         row(
-            "they have the environment that they name, and no other",
+            "hooks get only their configured environment",
             hook("createRuntime", "/usr/bin/env | grep -v -E '^(PWD|SHLVL|_)=' > SHARED/hook"),
             "cat /s/hook",
             "A=b c\n",
         ),
         row(
-            "they are told the state",
+            "hooks receive the container state",
             hook(
                 "createRuntime",
                 r#"echo "$state" | grep -oE '"(bundle|id|ociVersion|pid|status)" *:' | tr -d ' :' | sort > SHARED/hook"#,
@@ -76,16 +76,31 @@ fn hooks() {
             "cat /s/hook",
             "bin\n",
         ),
-        row("poststart runs once it has started", hook("poststart", "echo ran > SHARED/hook"), HOOK, "ran\n"),
-        row("a poststart that fails holds up nothing", hook("poststart", "exit 1"), "sleep 0.2; echo on", "on\n"),
-        row("those behind it run", after_a_failure("poststart", "echo ran > SHARED/hook"), HOOK, "ran\n"),
+        row("poststart runs after the container starts", hook("poststart", "echo ran > SHARED/hook"), HOOK, "ran\n"),
         row(
-            "those behind a poststop that fails run",
+            "a failing poststart hook does not stop the container",
+            hook("poststart", "exit 1"),
+            "sleep 0.2; echo on",
+            "on\n",
+        ),
+        row(
+            "remaining poststart hooks run after a failure",
+            after_a_failure("poststart", "echo ran > SHARED/hook"),
+            HOOK,
+            "ran\n",
+        ),
+        row(
+            "remaining poststop hooks run after a failure",
             after_a_failure("poststop", "echo gone > SHARED/after"),
             "echo on",
             "on\ngone\n",
         ),
-        row("poststop runs when it is gone", hook("poststop", "echo gone > SHARED/after"), "echo on", "on\ngone\n"),
+        row(
+            "poststop runs after the container is deleted",
+            hook("poststop", "echo gone > SHARED/after"),
+            "echo on",
+            "on\ngone\n",
+        ),
     ]);
     let fails = |kind| -> (&'static str, Change) { (kind, Box::new(hook(kind, "exit 1"))) };
     refuse(["prestart", "createRuntime", "createContainer"].map(fails).into());
@@ -94,5 +109,5 @@ fn hooks() {
         config["hooks"]["createRuntime"][0]["timeout"] = json!(1);
     };
     let missing = |config: &mut Value| config["hooks"]["createRuntime"] = json!([{"path": "/nonexistent"}]);
-    refuse(vec![("a hook that takes too long", Box::new(slow)), ("a hook that is not there", Box::new(missing))]);
+    refuse(vec![("a hook that times out", Box::new(slow)), ("a hook that does not exist", Box::new(missing))]);
 }

@@ -99,7 +99,10 @@ fn refuse(changes: Vec<(&'static str, Change)>) {
     for (name, change) in changes {
         let row = Row { name, change, script: "echo ran".into(), expected: String::new() };
         let output = crun(&row);
-        assert!(!output.contains("ran\n") && !output.ends_with("=0"), "{name}: crun takes it: {output}");
+        assert!(
+            !output.contains("ran\n") && !output.ends_with("=0"),
+            "{name}: crun accepted the configuration: {output}"
+        );
         let mut sandbox = sandbox(&row);
         match sandbox.launch() {
             model::shim::Report::Failed(failure) => assert!(!failure.message.is_empty(), "{name}"),
@@ -116,7 +119,7 @@ fn hold(rows: Vec<Row>) {
         } else {
             format!("{}=0", row.expected)
         };
-        assert_eq!(crun(&row), expected, "{}: crun does not agree, so the row is wrong", row.name);
+        assert_eq!(crun(&row), expected, "{}: crun gives a different result, so the expectation is wrong", row.name);
         assert_eq!(shim(&row), expected, "{}", row.name);
     }
 }

@@ -45,7 +45,7 @@ fn crun_mistakes() -> String {
 #[test]
 fn operations_out_of_turn_are_errors_and_change_nothing() {
     use model::shim::{Reply, Report, Request};
-    assert_eq!(crun_mistakes(), MISTAKES, "crun does not agree, so the rows are wrong");
+    assert_eq!(crun_mistakes(), MISTAKES, "crun gives a different result, so the expectation is wrong");
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
     sandbox.spec.start_immediately = false;
     assert!(matches!(sandbox.launch(), Report::Created { .. }));
@@ -89,17 +89,17 @@ fn what_cannot_be_had_is_an_error() {
         case("process.args is empty", set("/process/args", json!([]))),
         case("an unknown rlimit", set("/process/rlimits", json!([limit("RLIMIT_X", 7, 8)]))),
         case("a soft limit above the hard one", set("/process/rlimits", json!([limit("RLIMIT_NOFILE", 9, 8)]))),
-        case("a namespace of another type", ipc("/proc/self/ns/uts")),
-        case("a namespace that is not there", ipc("/nonexistent")),
-        case("a type of namespace that is not known", |config| {
+        case("a namespace path of the wrong type", ipc("/proc/self/ns/uts")),
+        case("a namespace path that does not exist", ipc("/nonexistent")),
+        case("an unknown namespace type", |config| {
             config["linux"]["namespaces"].as_array_mut().unwrap().push(json!({"type": "odd"}));
         }),
-        case("a bind whose source is not there", {
+        case("a bind whose source does not exist", {
             mount(json!({"destination": "/s", "type": "bind", "source": "/nonexistent/x", "options": ["bind"]}))
         }),
         case("an unknown file system", mount(json!({"destination": "/s", "type": "odd", "source": "x"}))),
         case("an unknown sysctl", set("/linux/sysctl", json!({"net.odd": "1"}))),
-        case("an unknown action of the filter", set("/linux/seccomp", json!({"defaultAction": "SCMP_ACT_ODD"}))),
-        case("another version", set("/ociVersion", json!("9.0.0"))),
+        case("an unknown seccomp action", set("/linux/seccomp", json!({"defaultAction": "SCMP_ACT_ODD"}))),
+        case("an unsupported ociVersion", set("/ociVersion", json!("9.0.0"))),
     ]);
 }

@@ -9,9 +9,9 @@ fn the_process() {
     hold(vec![
         row("process.cwd", set("/process/cwd", json!("/tmp")), "pwd", "/tmp\n"),
         row("process.args, exit code", |_| {}, "exit 7", "=7"),
-        row("signals end it with 128 + n", |_| {}, "{ sh -c 'kill -9 $$'; } 2>/dev/null; echo $?", "137\n"),
+        row("a fatal signal gives exit code 128 + n", |_| {}, "{ sh -c 'kill -9 $$'; } 2>/dev/null; echo $?", "137\n"),
         row(
-            "process.env is all of the environment",
+            "process.env is the entire environment",
             |config| {
                 config["process"]["env"] = json!(["PATH=/bin", "HOME=/h", "A=b c"]);
             },
@@ -44,7 +44,7 @@ fn the_process() {
             "NoNewPrivs:\t0\n",
         ),
         row("process.oomScoreAdj", set("/process/oomScoreAdj", json!(77)), "cat /proc/self/oom_score_adj", "77\n"),
-        row("it leads a session of its own", |_| {}, "read a b c d e sid rest < /proc/self/stat; echo $sid", "1\n"),
+        row("the process is a session leader", |_| {}, "read a b c d e sid rest < /proc/self/stat; echo $sid", "1\n"),
         row("no signal is blocked", |_| {}, "grep SigBlk /proc/1/status", "SigBlk:\t0000000000000000\n"),
         row(
             "no descriptor leaks",
@@ -98,7 +98,7 @@ fn privileges() {
         row("no capabilities", caps(json!({})), sets, expected(0, 0, 0, 0, 0)),
         row("ambient capabilities of a user", both, sets, expected(1, 1, 1, 1, 1)),
         row(
-            "a user without ambient ones has none",
+            "a non-root user without ambient capabilities has none",
             user,
             "grep -E 'CapPrm|CapEff|CapAmb' /proc/self/status",
             "CapPrm:\t0000000000000000\nCapEff:\t0000000000000000\nCapAmb:\t0000000000000000\n",

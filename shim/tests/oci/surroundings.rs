@@ -16,7 +16,7 @@ fn namespaces() {
             "cat /proc/sys/net/core/somaxconn",
             "77\n",
         ),
-        row("it is the first process", |_| {}, "echo $$", "1\n"),
+        row("the process is PID 1", |_| {}, "echo $$", "1\n"),
         row(
             "hooks.createRuntime",
             |config| {

@@ -135,7 +135,7 @@ impl Sandbox {
             if let Some(status) = child.try_wait().unwrap() {
                 return status.code().unwrap_or(-1);
             }
-            assert!(Instant::now() < deadline, "the shim does not end");
+            assert!(Instant::now() < deadline, "timed out waiting for the shim to exit");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -344,7 +344,7 @@ pub fn exec(args: &[&str]) -> ExecRequest {
 pub fn until(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(15);
     while !done() {
-        assert!(Instant::now() < deadline, "{what}: not within 15 s");
+        assert!(Instant::now() < deadline, "timed out after 15 s waiting until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

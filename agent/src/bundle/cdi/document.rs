@@ -45,7 +45,7 @@ fn name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     match serde_json::Value::deserialize(from)? {
         serde_json::Value::String(name) => Ok(name),
         serde_json::Value::Number(number) => Ok(number.to_string()),
-        other => Err(serde::de::Error::custom(format!("{other} is no name of a device"))),
+        other => Err(serde::de::Error::custom(format!("invalid device name {other}: expected a string or a number"))),
     }
 }
 
@@ -150,10 +150,10 @@ impl Document {
         let document: Self = serde_json::from_value(value).map_err(|error| error.to_string())?;
         match document.cdi_version.split_once('.') {
             Some(("0" | "1", _)) => {}
-            _ => return Err(format!("cdiVersion {:?} is not known here: 0.3 to 1.1 are", document.cdi_version)),
+            _ => return Err(format!("unsupported cdiVersion {:?}: expected 0.3 to 1.1", document.cdi_version)),
         }
         if document.devices.len() > MOST {
-            return Err(format!("it describes {} devices, and {MOST} is the most", document.devices.len()));
+            return Err(format!("too many devices: found {}, the maximum is {MOST}", document.devices.len()));
         }
         Ok(document)
     }
@@ -163,18 +163,18 @@ impl ContainerEdits {
     /// Validates these edits and appends them to `to`.
     pub(super) fn apply(&self, to: &mut Edits) -> Result<(), String> {
         if !self.net_devices.is_empty() || self.intel_rdt.is_some() {
-            return Err("its netDevices and intelRdt are not supported".into());
+            return Err("the CDI fields netDevices and intelRdt are not supported".into());
         }
         if let Some(bad) = self.env.iter().find(|entry| !entry.contains('=') || entry.contains('\0')) {
-            return Err(format!("its variable {bad:?} is not NAME=VALUE"));
+            return Err(format!("invalid environment variable {bad:?}: expected NAME=VALUE"));
         }
         for mount in &self.mounts {
             if !matches!(mount.kind.as_deref(), None | Some("" | "bind" | "none")) {
-                return Err(format!("its mount of type {:?} is not supported: only bind is", mount.kind));
+                return Err(format!("mount type {:?} is not supported: only bind mounts are allowed", mount.kind));
             }
             if !mount.host_path.starts_with('/') || !mount.container_path.starts_with('/') {
                 return Err(format!(
-                    "its mount {} on {}: both must be absolute",
+                    "cannot mount {} on {}: both paths must be absolute",
                     mount.host_path, mount.container_path
                 ));
             }
@@ -182,15 +182,21 @@ impl ContainerEdits {
         for node in &self.device_nodes {
             let permissions = node.permissions.as_deref().unwrap_or_default();
             if !node.path.starts_with("/dev/") || !permissions.bytes().all(|byte| b"rwm".contains(&byte)) {
-                return Err(format!("its device {} with permissions {permissions:?} makes no sense", node.path));
+                return Err(format!(
+                    "invalid device node {} with permissions {permissions:?}: expected a path in /dev and any of r, w, m",
+                    node.path
+                ));
             }
         }
         for hook in &self.hooks {
             if hook.kind == HookKind::Poststop {
-                return Err("its poststop hook is not supported: a container may end while no daemon runs".into());
+                return Err(
+                    "poststop hooks are not supported, because a container may exit while the daemon is not running"
+                        .into(),
+                );
             }
             if !hook.path.starts_with('/') || hook.timeout.is_some_and(|timeout| timeout <= 0) {
-                return Err(format!("its hook {} must have an absolute path and a positive timeout", hook.path));
+                return Err(format!("hook {} must have an absolute path and a positive timeout", hook.path));
             }
         }
         to.env.extend(self.env.iter().cloned());
@@ -200,7 +206,7 @@ impl ContainerEdits {
         // The CDI specification says to ignore GID 0, which is root's group.
         to.groups.extend(self.additional_gids.iter().copied().filter(|gid| *gid != 0));
         match [to.env.len(), to.devices.len(), to.mounts.len(), to.hooks.len()].iter().any(|length| *length > MOST) {
-            true => Err(format!("with it the container would get more than {MOST} edits")),
+            true => Err(format!("the container would have more than {MOST} CDI edits of one kind")),
             false => Ok(()),
         }
     }

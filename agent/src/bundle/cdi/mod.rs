@@ -122,7 +122,7 @@ impl Registry {
         };
         if !request.options.is_empty() {
             let options: Vec<&str> = request.options.keys().map(String::as_str).collect();
-            return Err(refused("device option", options.join(","), "CDI devices have none"));
+            return Err(refused("device option", options.join(","), "CDI devices do not take options"));
         }
         match request.driver.as_str() {
             CDI => Ok(request.device_ids.clone()),
@@ -130,8 +130,7 @@ impl Registry {
                 let devices = self.of_kind(GPU_KIND);
                 if devices.is_empty() {
                     let reason = self.but_broken(format!(
-                        "this node has no device of kind {GPU_KIND}: `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` \
-                            describes those of NVIDIA's driver"
+                        "this node has no device of kind {GPU_KIND}: run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` to register NVIDIA GPUs"
                     ));
                     return Err(refused("gpus", told(), reason));
                 }
@@ -139,9 +138,9 @@ impl Registry {
             }
             "" => {
                 let wanted = request.capabilities.join(",");
-                Err(refused("device capabilities", wanted, "the node gives devices with the capability gpu only"))
+                Err(refused("device capabilities", wanted, "only the gpu capability is supported"))
             }
-            other => Err(refused("device driver", other, "the node has cdi, and nvidia by way of it")),
+            other => Err(refused("device driver", other, "the supported drivers are cdi and nvidia (through CDI)")),
         }
     }
 
@@ -175,7 +174,7 @@ impl Registry {
                 let known = self.of_kind(kind);
                 let reason = match known.is_empty() {
                     true => format!("no file in the node's CDI directories describes devices of kind {kind:?}"),
-                    false => format!("of this kind the node has {}", known.join(", ")),
+                    false => format!("available devices of this kind: {}", known.join(", ")),
                 };
                 Err(refused("device", qualified, self.but_broken(reason)))
             }
@@ -189,7 +188,7 @@ impl Registry {
     fn but_broken(&self, reason: String) -> String {
         match self.broken.as_slice() {
             [] => reason,
-            broken => format!("{reason}; these files are of no use: {}", broken.join("; ")),
+            broken => format!("{reason}; these CDI files failed to load: {}", broken.join("; ")),
         }
     }
 }
@@ -208,9 +207,9 @@ fn gpus(request: &DeviceRequest, devices: &[&str]) -> Result<Vec<String>, String
     }
     let mut numbers: Vec<u32> = devices.iter().filter_map(|name| name.parse().ok()).collect();
     numbers.sort_unstable();
-    let count = usize::try_from(request.count).map_err(|_| "it is a number, or all".to_owned())?;
+    let count = usize::try_from(request.count).map_err(|_| "expected a number or \"all\"".to_owned())?;
     if count > numbers.len() {
-        return Err(format!("the node has {}", numbers.len()));
+        return Err(format!("the node has {} GPU(s)", numbers.len()));
     }
     Ok(numbers[..count].iter().map(|number| qualified(&number.to_string())).collect())
 }

@@ -45,8 +45,8 @@ fn gpus_are_counted_named_or_all() {
     let registry = registry(&[(0, "/etc/cdi/nvidia.yaml", GPU)]);
     let all = registry.edits(&[gpu(-1, &[])]).unwrap();
     assert_eq!(paths(&all), ["/dev/nvidia0", "/dev/nvidia1"]);
-    assert_eq!((all.env.len(), all.mounts.len(), all.hooks.len()), (1, 1, 1), "what is common comes once");
-    assert_eq!(all.groups, [44], "root's group is left out");
+    assert_eq!((all.env.len(), all.mounts.len(), all.hooks.len()), (1, 1, 1), "common edits are applied once");
+    assert_eq!(all.groups, [44], "GID 0 is ignored");
     assert_eq!(paths(&registry.edits(&[gpu(1, &[])]).unwrap()), ["/dev/nvidia0"]);
     assert_eq!(paths(&registry.edits(&[gpu(0, &["1"])]).unwrap()), ["/dev/nvidia1"]);
     let by_name = DeviceRequest::cdi("nvidia.com/gpu=1").unwrap();
@@ -78,7 +78,7 @@ fn what_cannot_be_had_is_named() {
         assert!(words.iter().all(|word| error.contains(word)), "{error}");
     };
     fails(&files, gpu(3, &[]), &["the node has 2"]);
-    fails(&files, gpu(0, &["7"]), &["nvidia.com/gpu=7", "the node has 0, 1", "/etc/cdi/bad.json"]);
+    fails(&files, gpu(0, &["7"]), &["nvidia.com/gpu=7", "devices of this kind: 0, 1", "/etc/cdi/bad.json"]);
     fails(&files, DeviceRequest::cdi("v.com/c=x").unwrap(), &["v.com/c", "/etc/cdi/bad.json"]);
     fails(&Registry::default(), gpu(-1, &[]), &["gpus", "all", "nvidia-ctk cdi generate"]);
     fails(&files, DeviceRequest { driver: "amd".into(), ..gpu(1, &[]) }, &["amd"]);
@@ -108,7 +108,7 @@ fn files_of_no_use_say_why() {
         (r#"{"mounts": [{"hostPath": "a", "containerPath": "/b"}]}"#, "absolute"),
         (r#"{"mounts": [{"hostPath": "/a", "containerPath": "/b", "type": "tmpfs"}]}"#, "only bind"),
         (r#"{"deviceNodes": [{"path": "/etc/passwd"}]}"#, "/etc/passwd"),
-        (r#"{"deviceNodes": [{"path": "/dev/x", "permissions": "z"}]}"#, "makes no sense"),
+        (r#"{"deviceNodes": [{"path": "/dev/x", "permissions": "z"}]}"#, "invalid device node"),
         (r#"{"hooks": [{"hookName": "poststop", "path": "/x"}]}"#, "poststop"),
         (r#"{"hooks": [{"hookName": "later", "path": "/x"}]}"#, "later"),
         (r#"{"hooks": [{"hookName": "prestart", "path": "x"}]}"#, "absolute path"),

@@ -23,13 +23,13 @@ pub fn parse(text: &str) -> Result<Value, String> {
         let at = |reason: &str| format!("line {}: {reason}", span.start.line());
         nodes += 1;
         if nodes > NODES || stack.len() > DEPTH {
-            return Err(at("the file is too large or too deep"));
+            return Err(at("the file is too large or too deeply nested"));
         }
         let value = match event {
             Event::Scalar(text, style, 0, None) => match stack.last_mut() {
                 Some(Frame::Map(map, key @ None)) => {
                     if map.contains_key(text.as_ref()) {
-                        return Err(at(&format!("the key {text:?} is there twice")));
+                        return Err(at(&format!("duplicate key {text:?}")));
                     }
                     *key = Some(text.into_owned());
                     continue;
@@ -43,7 +43,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
             }
             Event::MappingStart(0, None) => {
                 if let Some(Frame::Map(_, None)) = stack.last() {
-                    return Err(at("a key must be a word"));
+                    return Err(at("a mapping key must be a scalar"));
                 }
                 stack.push(Frame::Map(Map::new(), None));
                 continue;
@@ -51,10 +51,10 @@ pub fn parse(text: &str) -> Result<Value, String> {
             Event::SequenceEnd | Event::MappingEnd => match stack.pop() {
                 Some(Frame::List(list)) => Value::Array(list),
                 Some(Frame::Map(map, _)) => Value::Object(map),
-                None => return Err(at("an end without a beginning")),
+                None => return Err(at("unexpected end of a sequence or mapping")),
             },
             Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) | Event::Alias(_) => {
-                return Err(at("anchors, aliases and tags have no place in a device specification"));
+                return Err(at("anchors, aliases and tags are not supported in a CDI specification"));
             }
             Event::StreamEnd => break,
             _ => continue,
@@ -64,11 +64,11 @@ pub fn parse(text: &str) -> Result<Value, String> {
             Some(Frame::List(list)) => list.push(value),
             Some(Frame::Map(map, key)) => match key.take() {
                 Some(key) => drop(map.insert(key, value)),
-                None => return Err(at("a key must be a word")),
+                None => return Err(at("a mapping key must be a scalar")),
             },
         }
     }
-    Err("there is nothing in it".into())
+    Err("the file is empty".into())
 }
 
 /// Parses an unquoted scalar using the YAML 1.2 core schema. As in Go's YAML library, a leading zero marks an octal

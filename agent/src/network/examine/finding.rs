@@ -35,33 +35,31 @@ impl Finding {
 /// Reports differences between the kernel and the plan, and host firewall rules that block forwarded packets or
 /// published ports.
 pub fn of_kernel(differences: &[Difference], warnings: &[String], guarded: Option<String>) -> Vec<Finding> {
-    let advice = "it is put right within seconds; if it happens again, `orca events --filter type=daemon` tells when, and whoever \
-                  changes it has to leave names that begin with `o` and `orca_` alone";
+    let advice = "this is repaired automatically within seconds; if it recurs, `orca events --filter type=daemon` shows when, and the program responsible must not modify objects whose names start with `o` or `orca_`";
     let mut all: Vec<_> =
         differences.iter().map(|difference| Finding::broken("kernel", "", difference.to_string(), advice)).collect();
     if all.is_empty() {
-        all.push(Finding::fine("kernel", "", "devices, addresses, routes and the packet filter are as they should be"));
+        all.push(Finding::fine("kernel", "", "interfaces, addresses, routes and firewall rules are correct"));
     }
     all.extend(guarded.map(|words| Finding::fine("firewall", "", words)));
-    let advice = "let them through there, and ask again";
+    let advice = "allow the traffic in that firewall, then run this command again";
     all.extend(warnings.iter().map(|warning| Finding::broken("firewall", "", warning, advice)));
     all
 }
 
 /// Reports the assignments that this node cannot apply.
 pub fn of_assignments(shortcomings: &[String]) -> impl Iterator<Item = Finding> {
-    let advice = "change what it names: a subnet, an address or a port that two want, or the number of tasks";
+    let advice = "change the conflicting subnet, address or port, or reduce the number of tasks";
     shortcomings.iter().map(move |what| Finding::broken("network", "", what, advice))
 }
 
 /// Returns a finding if the conntrack table is at least 95% full.
 pub fn of_connections(used: u64, most: u64) -> Option<Finding> {
     let is_full = used >= most - most / 20;
-    let what = format!(
-        "the kernel remembers {used} connections of {most} at most: new ones are refused when there is no room"
-    );
+    let what =
+        format!("the conntrack table holds {used} of {most} entries: new connections are refused when it is full");
     let advice = format!(
-        "raise it: `sysctl -w net.netfilter.nf_conntrack_max={}`; `conntrack -L` shows whose they are",
+        "raise the limit with `sysctl -w net.netfilter.nf_conntrack_max={}`; `conntrack -L` lists the connections",
         most.saturating_mul(2)
     );
     is_full.then(|| Finding::broken("kernel", "", what, advice))
@@ -72,24 +70,29 @@ pub fn of_mesh(peers: &BTreeMap<NodeId, model::MeshEnd>, states: &Result<Vec<Pee
     let states = match states {
         Ok(states) => states,
         Err(reason) => {
-            let advice = "restart the daemon, which starts netd anew if need be";
-            return vec![Finding::broken("mesh", "", format!("netd does not tell of it: {reason}"), advice)];
+            let advice = "restart the daemon, which restarts netd if necessary";
+            return vec![Finding::broken(
+                "mesh",
+                "",
+                format!("cannot get the mesh status from netd: {reason}"),
+                advice,
+            )];
         }
     };
     let find = |end: &model::MeshEnd| states.iter().find(|state| state.key == end.key);
     let finding = |(node, end): (&NodeId, &model::MeshEnd)| {
         let at = find(end).map_or_else(|| end.endpoint(), |state| state.endpoint);
         if find(end).is_some_and(|state| state.answers) {
-            return Finding::fine("mesh", node.to_string(), format!("it answers at {at}"));
+            return Finding::fine("mesh", node.to_string(), format!("peer responds at {at}"));
         }
         let heard = find(end).and_then(|state| state.heard);
-        let last = heard.map_or("not once lately".into(), |ms| format!("last {} s ago", ms / 1000));
+        let last = heard.map_or("no recent response".into(), |ms| format!("last response {} s ago", ms / 1000));
         let advice = format!(
-            "let UDP port {} through between the two nodes, both ways, and see that the daemon runs there and that {} is its address",
+            "allow UDP port {} in both directions between the two nodes, and check that the peer's daemon is running and that its address is {}",
             at.port(),
             at.ip()
         );
-        Finding::broken("mesh", node.to_string(), format!("it does not answer at {at}, UDP ({last})"), advice)
+        Finding::broken("mesh", node.to_string(), format!("peer does not respond at {at}, UDP ({last})"), advice)
     };
     peers.iter().map(finding).collect()
 }
@@ -114,15 +117,22 @@ pub fn of_member(member: &Member) -> Vec<Finding> {
     let inside = match inside {
         Ok(inside) => inside,
         Err(reason) => {
-            return vec![Finding::broken("container", name, reason, format!("restart it: `orca restart {name}`"))];
+            return vec![Finding::broken(
+                "container",
+                name,
+                reason,
+                format!("restart the container: `orca restart {name}`"),
+            )];
         }
     };
     let mut all = Vec::new();
-    let restart = format!("restart it (`orca restart {name}`), or see what in it changes its network");
+    let restart = format!(
+        "restart the container (`orca restart {name}`), or find the process in it that changes its network configuration"
+    );
     let mut has = Vec::new();
     for (on, has_way_out) in attachments {
         let Some(found) = inside.devices.get(&on.interface) else {
-            let what = format!("its device {} is gone, or switched off", on.interface);
+            let what = format!("interface {} is missing or down", on.interface);
             all.push(Finding::broken("container", name, what, &restart));
             continue;
         };
@@ -130,22 +140,27 @@ pub fn of_member(member: &Member) -> Vec<Finding> {
             if found.contains(address) {
                 has.push(address.to_string());
             } else {
-                let what = format!("its device {} has lost its address {address}", on.interface);
+                let what = format!("interface {} has lost its address {address}", on.interface);
                 all.push(Finding::broken("container", name, what, &restart));
             }
         }
         for family in on.ways_out.iter().filter(|family| *has_way_out && !inside.ways_out.contains(family)) {
             let word = if *family == Family::V4 { "IPv4" } else { "IPv6" };
-            all.push(Finding::broken("container", name, format!("it has no default route for {word}"), &restart));
+            all.push(Finding::broken("container", name, format!("no default route for {word}"), &restart));
         }
     }
     if all.is_empty() {
-        all.push(Finding::fine("container", name, format!("it has {}", has.join(", "))));
+        all.push(Finding::fine("container", name, format!("configured with {}", has.join(", "))));
     }
     all.extend(ports.iter().map(|port| of_port(name, *port, &inside.listeners)));
     if *is_unhealthy {
-        let advice = format!("`orca inspect -f '{{{{json .State.Health}}}}' {name}` shows what the check says");
-        all.push(Finding::broken("health", name, "its health check fails, and so no traffic is led to it", advice));
+        let advice = format!("`orca inspect -f '{{{{json .State.Health}}}}' {name}` shows the health check output");
+        all.push(Finding::broken(
+            "health",
+            name,
+            "the health check is failing, so no traffic is routed to the container",
+            advice,
+        ));
     }
     all
 }
@@ -154,24 +169,29 @@ fn of_port(name: &str, (protocol, port): (Protocol, u16), listeners: &BTreeSet<(
     let same = || listeners.iter().filter(|(of, _)| *of == protocol).map(|(_, address)| address);
     let on_port = || same().filter(|address| address.port() == port);
     if on_port().any(|address| !address.ip().is_loopback()) {
-        return Finding::fine("port", name, format!("it listens at {port}/{protocol}"));
+        return Finding::fine("port", name, format!("listening on {port}/{protocol}"));
     }
     if let Some(address) = on_port().next() {
-        let advice = format!("have it listen at 0.0.0.0:{port} instead");
+        let advice = format!("configure the application to listen on 0.0.0.0:{port} instead");
         return Finding::broken(
             "port",
             name,
-            format!("it listens at {address} only, where nobody else reaches it"),
+            format!("listening only on {address}, which is unreachable from outside the container"),
             advice,
         );
     }
     let others: BTreeSet<String> =
         same().filter(|address| !address.ip().is_loopback()).map(|address| address.port().to_string()).collect();
     let advice = match others.len() {
-        0 => "see its log: it may not have started to listen yet, or have failed to".to_owned(),
-        _ => format!("publish the port that it does listen at: {}", others.into_iter().collect::<Vec<_>>().join(", ")),
+        0 => {
+            "check the container's logs: the application may still be starting, or may have failed to listen".to_owned()
+        }
+        _ => format!(
+            "publish a port that the container listens on: {}",
+            others.into_iter().collect::<Vec<_>>().join(", ")
+        ),
     };
-    Finding::broken("port", name, format!("nothing in it listens at {port}/{protocol}, which is published"), advice)
+    Finding::broken("port", name, format!("nothing is listening on published port {port}/{protocol}"), advice)
 }
 
 /// The result of probing a service from a container on one network.
@@ -207,28 +227,28 @@ pub fn of_trial(trial: &Trial) -> Vec<Finding> {
     };
     all.push(match told {
         Ok(told) if told == wanted => {
-            Finding::fine("names", service, format!("{asker} is told that it is at {}", list(told)))
+            Finding::fine("names", service, format!("{asker} resolves the service to {}", list(told)))
         }
         Ok(told) => {
-            let what = format!("{asker} is told that it is at {}, and it is at {}", list(told), list(wanted));
+            let what = format!("{asker} resolves the service to {}, expected {}", list(told), list(wanted));
             Finding::broken(
                 "names",
                 service,
                 what,
-                "ask again: names are told anew within 30 s; else restart the daemon",
+                "run this command again: DNS records are refreshed within 30 s; if the problem persists, restart the daemon",
             )
         }
         Err(reason) => {
-            let advice = format!("a program or packet filter in {asker} may keep it from 127.0.0.11: restart {asker}");
-            Finding::broken("names", service, format!("{asker} gets no answer from its name server: {reason}"), advice)
+            let advice = format!("a process or firewall rule in {asker} may be blocking 127.0.0.11: restart {asker}");
+            Finding::broken("names", service, format!("{asker} gets no response from its DNS server: {reason}"), advice)
         }
     });
     if *serving == 0 {
-        let advice = format!("`orca why {service}` says why");
+        let advice = format!("run `orca why {service}` for the reason");
         all.push(Finding::broken(
             "service",
             service,
-            "none of its tasks serves: connections to it are refused",
+            "no task is accepting traffic: connections to the service are refused",
             advice,
         ));
         return all;
@@ -243,18 +263,17 @@ pub fn of_trial(trial: &Trial) -> Vec<Finding> {
             Some(length) if came => all.push(Finding::broken(
                 "path",
                 service,
-                format!("packets of {length} bytes from {asker} are lost on their way to {task} ({address}); shorter ones are not"),
+                format!("packets of {length} bytes from {asker} to {task} ({address}) are lost, but smaller packets arrive"),
                 format!(
-                    "what lies between the nodes lets only shorter ones through: give the device that they reach each other by a \
-                     lower MTU, or this network (`-o com.docker.network.driver.mtu={}`)",
+                    "the path between the nodes has a smaller MTU: lower the MTU of the interface that connects the nodes, or of this network (`-o com.docker.network.driver.mtu={}`)",
                     length.saturating_sub(80)
                 ),
             )),
             Some(_) => all.push(Finding::broken(
                 "path",
                 service,
-                format!("nothing from {asker} comes to {task} ({address})"),
-                "see what is said of its node, and of the mesh with it",
+                format!("{asker} cannot reach {task} ({address})"),
+                "check the findings for the task's node and for the mesh connection to that node",
             )),
         }
     }
@@ -262,10 +281,10 @@ pub fn of_trial(trial: &Trial) -> Vec<Finding> {
         all.push(Finding::fine("path", service, format!("{asker} reaches {reached} of {} tasks", tasks.len())));
     }
     all.extend(connections.iter().map(|(to, failed)| match failed {
-        None => Finding::fine("balance", service, format!("{asker} is connected by {to}")),
+        None => Finding::fine("balance", service, format!("{asker} can connect to {to}")),
         Some(reason) => {
-            let advice = "see what is said of its tasks' ports and health";
-            Finding::broken("balance", service, format!("{asker} is not connected by {to}: {reason}"), advice)
+            let advice = "check the port and health findings for the service's tasks";
+            Finding::broken("balance", service, format!("{asker} cannot connect to {to}: {reason}"), advice)
         }
     }));
     all
@@ -303,8 +322,8 @@ mod tests {
         assert_eq!(
             broken(&found),
             [
-                "it does not answer at 192.0.2.2:2378, UDP (last 90 s ago)",
-                "it does not answer at 192.0.2.3:2378, UDP (not once lately)"
+                "peer does not respond at 192.0.2.2:2378, UDP (last response 90 s ago)",
+                "peer does not respond at 192.0.2.3:2378, UDP (no recent response)"
             ]
         );
         assert!(found[1].advice.as_ref().unwrap().contains("UDP port 2378"));
@@ -343,16 +362,16 @@ mod tests {
             of_member(&Member { name: "web".into(), attachments, inside: Ok(inside), ports, is_unhealthy: false })
         };
         let cases: [(Change, &str); 5] = [
-            (|inside| inside.devices.clear(), "its device eth0 is gone, or switched off"),
+            (|inside| inside.devices.clear(), "interface eth0 is missing or down"),
             (
                 |inside| inside.devices.values_mut().for_each(BTreeSet::clear),
-                "its device eth0 has lost its address 10.0.0.5",
+                "interface eth0 has lost its address 10.0.0.5",
             ),
-            (|inside| inside.ways_out.clear(), "it has no default route for IPv4"),
-            (|inside| inside.listeners.clear(), "nothing in it listens at 80/tcp, which is published"),
+            (|inside| inside.ways_out.clear(), "no default route for IPv4"),
+            (|inside| inside.listeners.clear(), "nothing is listening on published port 80/tcp"),
             (
                 |inside| inside.listeners = [(Protocol::Tcp, "127.0.0.1:80".parse().unwrap())].into(),
-                "it listens at 127.0.0.1:80 only, where nobody else reaches it",
+                "listening only on 127.0.0.1:80, which is unreachable from outside the container",
             ),
         ];
         assert_eq!(broken(&member(|_| {})), [""; 0]);
@@ -377,9 +396,7 @@ mod tests {
         assert_eq!(broken(&of_trial(&trial())), [""; 0]);
         let mut short = trial();
         short.answered.remove(&(ip("10.0.0.70"), 1420));
-        assert!(
-            broken(&of_trial(&short))[0].starts_with("packets of 1420 bytes from ask are lost on their way to web.2")
-        );
+        assert!(broken(&of_trial(&short))[0].starts_with("packets of 1420 bytes from ask to web.2"));
         let mut cut = trial();
         cut.answered.retain(|(to, _)| *to != ip("10.0.0.70"));
         cut.told = Ok([ip("10.0.0.9")].into());
@@ -387,12 +404,12 @@ mod tests {
         assert_eq!(
             broken(&of_trial(&cut)),
             [
-                "ask is told that it is at 10.0.0.9, and it is at 10.0.0.2",
-                "nothing from ask comes to web.2 (10.0.0.70)",
-                "ask is not connected by 10.0.0.2:80: timed out"
+                "ask resolves the service to 10.0.0.9, expected 10.0.0.2",
+                "ask cannot reach web.2 (10.0.0.70)",
+                "ask cannot connect to 10.0.0.2:80: timed out"
             ]
         );
         let idle = Trial { serving: 0, ..trial() };
-        assert_eq!(broken(&of_trial(&idle)), ["none of its tasks serves: connections to it are refused"]);
+        assert_eq!(broken(&of_trial(&idle)), ["no task is accepting traffic: connections to the service are refused"]);
     }
 }

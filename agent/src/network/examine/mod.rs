@@ -63,7 +63,7 @@ impl Networks {
         let differences = {
             let _nothing_is_applied_meanwhile = self.applying.lock().await;
             let (kernel, node_plan) = (self.kernel.clone(), node_plan.clone());
-            blocking("comparing the kernel", move || Ok(kernel.compare(&node_plan)?)).await?
+            blocking("comparing kernel state with the network plan", move || Ok(kernel.compare(&node_plan)?)).await?
         };
         let mut findings = of_kernel(&differences, &self.refusals(), self.port_warning());
         findings.extend(of_assignments(&self.shortcomings()));
@@ -83,7 +83,7 @@ impl Networks {
         let views: Vec<ContainerView> =
             views.into_iter().filter(|view| is_meant(view.task.map(|owner| owner.service))).collect();
         findings.extend(
-            blocking("trying the ways between containers", move || {
+            blocking("probing connectivity between containers", move || {
                 let members =
                     views.iter().filter_map(|view| member(view, active.get(&view.id)?, &node_plan, &endpoints));
                 let mut findings: Vec<Finding> = members.flat_map(|member| of_member(&member)).collect();

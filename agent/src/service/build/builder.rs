@@ -126,6 +126,6 @@ impl Builder {
     pub(super) async fn outcome(&self, stage: usize) -> Result<Arc<State>> {
         let mut stages = self.stages[stage].subscribe();
         let outcome = stages.wait_for(Option::is_some).await.map_err(|_| Error::Thread("building"))?.clone();
-        outcome.unwrap_or_else(|| Err(Failure::invalid("a stage has no outcome")))
+        outcome.unwrap_or_else(|| Err(Failure::invalid("a stage finished without a result")))
     }
 }

@@ -24,7 +24,7 @@ pub async fn list_build_cache(
     _request: wire::ListBuildCacheRequest,
 ) -> Result<wire::ListBuildCacheReply, Status> {
     let store = service.containers().images().clone();
-    let entries = blocking("listing what builds have kept", move || Ok(store.cache()?)).await?;
+    let entries = blocking("listing the build cache", move || Ok(store.cache()?)).await?;
     Ok(wire::ListBuildCacheReply { entries: entries.iter().map(entry).collect() })
 }
 
@@ -38,21 +38,22 @@ pub async fn prune_build_cache(
         let (key, value) = filter.split_once('=').unwrap_or((filter, ""));
         rules.push(match key {
             "until" => {
-                let time = until(value, now)
-                    .ok_or_else(|| Status::invalid_argument(format!("until={value}: it is no time and no duration")))?;
+                let time = until(value, now).ok_or_else(|| {
+                    Status::invalid_argument(format!(
+                        "invalid filter until={value}: expected a timestamp or a duration"
+                    ))
+                })?;
                 Rule::Until(time)
             }
             "id" => Rule::Id(value.to_owned()),
             "description" => Rule::Description(value.to_owned()),
             _ => {
-                return Err(Status::invalid_argument(format!(
-                    "there is no filter {key:?}: use until, id or description"
-                )));
+                return Err(Status::invalid_argument(format!("invalid filter {key:?}: use until, id or description")));
             }
         });
     }
     let store = service.containers().images().clone();
-    let gone = blocking("forgetting what builds have kept", move || {
+    let gone = blocking("pruning the build cache", move || {
         let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
         Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.takes(entry)))?)
     });

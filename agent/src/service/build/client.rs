@@ -49,7 +49,7 @@ pub struct Client {
 }
 
 fn gone() -> Failure {
-    Failure::invalid("the client went away")
+    Failure::invalid("the client disconnected")
 }
 
 impl Client {
@@ -84,7 +84,7 @@ impl Client {
 
     async fn next(inputs: &mut Streaming<wire::BuildInput>) -> Result<Input> {
         let message = inputs.message().await.map_err(|_| gone())?.ok_or_else(gone)?;
-        match message.input.ok_or_else(|| Failure::invalid("an answer of the client is empty"))? {
+        match message.input.ok_or_else(|| Failure::invalid("the client sent an empty response"))? {
             Input::Failed(reason) => Err(Failure::invalid(reason)),
             input => Ok(input),
         }
@@ -105,7 +105,7 @@ impl Client {
             match Client::next(&mut inputs).await? {
                 Input::End(_) => return Ok(version),
                 Input::Version(told) => version = Some(told).filter(|told| !told.is_empty()),
-                _ => return Err(Failure::invalid("the client answered with something else than a version")),
+                _ => return Err(Failure::invalid("unexpected response from the client: expected a version")),
             }
         }
     }
@@ -120,7 +120,9 @@ impl Client {
             match Client::next(&mut inputs).await? {
                 Input::End(_) => return Ok(answer),
                 Input::Content(bytes) => answer = bytes,
-                _ => return Err(Failure::invalid("the client answered for an agent with something else")),
+                _ => {
+                    return Err(Failure::invalid("unexpected response from the client: expected an SSH agent message"));
+                }
             }
         }
     }
@@ -139,7 +141,7 @@ impl Client {
                         number += 1;
                     }
                 }
-                _ => return Err(Failure::invalid("the client answered with something else than files")),
+                _ => return Err(Failure::invalid("unexpected response from the client: expected a file list")),
             }
         }
     }
@@ -162,7 +164,7 @@ impl Client {
                         context.set_digest(number, digest);
                     }
                 }
-                _ => return Err(Failure::invalid("the client answered with something else than digests")),
+                _ => return Err(Failure::invalid("unexpected response from the client: expected digests")),
             }
         }
     }
@@ -202,7 +204,7 @@ impl Client {
         let mut inputs = self.inputs.lock().await;
         self.ask(origin, what).await?;
         let (chunks, upload) = Upload::channel();
-        let receive = blocking("taking files of a build", move || read(upload));
+        let receive = blocking("receiving build files", move || read(upload));
         let forward = async {
             loop {
                 match Client::next(&mut inputs).await? {
@@ -212,7 +214,7 @@ impl Client {
                     }
                     // If the reader has failed, it reports its own error.
                     Input::Content(chunk) => drop(chunks.send(Ok(chunk)).await),
-                    _ => return Err(Failure::invalid("the client answered with something else than contents")),
+                    _ => return Err(Failure::invalid("unexpected response from the client: expected file contents")),
                 }
             }
         };
@@ -231,11 +233,18 @@ impl Client {
             match Client::next(&mut inputs).await? {
                 Input::Content(document) if documents.len() < 2 => documents.push(document),
                 Input::End(_) => break,
-                _ => return Err(Failure::invalid("the client answered for a cache with something else")),
+                _ => {
+                    return Err(Failure::invalid(
+                        "unexpected response from the client: expected a cache manifest and config",
+                    ));
+                }
             }
         }
         let mut documents = documents.into_iter();
-        documents.next().zip(documents.next()).ok_or_else(|| Failure::invalid("the client knows nothing of it"))
+        documents
+            .next()
+            .zip(documents.next())
+            .ok_or_else(|| Failure::invalid("the client returned no manifest and config"))
     }
 
     /// Requests the user's credentials for an image's registry, if there are any.
@@ -247,7 +256,7 @@ impl Client {
             match Client::next(&mut inputs).await? {
                 Input::End(_) => return Ok(known.filter(|own| *own != wire::Credentials::default())),
                 Input::Credentials(credentials) => known = Some(credentials),
-                _ => return Err(Failure::invalid("the client answered with something else than credentials")),
+                _ => return Err(Failure::invalid("unexpected response from the client: expected credentials")),
             }
         }
     }

@@ -112,11 +112,11 @@ impl Builder {
         let sources = copy.sources.iter().map(expand).collect::<Result<Vec<_>>>()?;
         if let Some(source) = sources.iter().find(|source| !copy.is_add && is_remote(source)) {
             let source = redact_url(source);
-            return Err(Failure::invalid(format!("{source}: COPY fetches nothing from elsewhere, ADD does")));
+            return Err(Failure::invalid(format!("{source}: COPY does not support remote sources; use ADD")));
         }
         let (remote, own): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| copy.is_add && is_remote(source));
         if remote.is_empty() && (copy.checksum.is_some() || copy.keep_git_dir) {
-            return Err(Failure::invalid("--checksum and --keep-git-dir are for what is fetched from elsewhere"));
+            return Err(Failure::invalid("--checksum and --keep-git-dir apply only to remote sources"));
         }
         let mut parts = Vec::new();
         for source in remote {

@@ -23,7 +23,7 @@ impl Shared {
     /// while the lease is held.
     pub(super) async fn known(&self, key: &Key) -> Result<Option<(CacheRecord, Lease)>> {
         let (store, own) = (self.store.clone(), *key);
-        let cached = blocking("looking into the cache", move || Ok(store.cached(&own))).await?;
+        let cached = blocking("reading the build cache", move || Ok(store.cached(&own))).await?;
         if cached.is_some() || self.start.cache_from.is_empty() {
             return Ok(cached);
         }
@@ -35,7 +35,7 @@ impl Shared {
             return Ok(None);
         }
         let (store, own) = (self.store.clone(), *key);
-        Ok(blocking("looking into the cache", move || Ok(store.cached(&own))).await?)
+        Ok(blocking("reading the build cache", move || Ok(store.cached(&own))).await?)
     }
 
     /// Lists the steps in all remote caches for each platform. An unreadable cache causes only a warning, since the
@@ -72,7 +72,9 @@ impl Shared {
 
     /// Loads an image from one of the client's OCI layouts. Its layers are stored in the build cache, keyed by digest.
     pub(super) async fn laid_out(&self, number: &str, platform: &Platform) -> Result<Image> {
-        let number = number.parse::<u32>().map_err(|_| Failure::invalid("the client's layouts have numbers"))?;
+        let number = number
+            .parse::<u32>()
+            .map_err(|_| Failure::invalid("invalid OCI layout reference from the client: expected a number"))?;
         let (config, layers) = self.documents(number, platform).await?;
         for layer in &layers {
             let key = layer.descriptor.digest;
@@ -82,7 +84,7 @@ impl Shared {
                 self.client.take_step(number, &self.store, &key, record).await?;
             }
             let known = self.known(&key).await?;
-            self.keep(known.ok_or_else(|| Failure::invalid(format!("layer {key} is gone")))?.1);
+            self.keep(known.ok_or_else(|| Failure::invalid(format!("layer {key} is missing from the build cache")))?.1);
         }
         Ok(image::Store::assemble(&config, &layers)?)
     }
@@ -115,7 +117,7 @@ impl Shared {
         let images = states.iter().map(|state| (&state.config, state.layers.as_slice()));
         let (config, layers) = steps::gathered(images, &Platform::host());
         let (store, now) = (self.store.clone(), self.now);
-        let made = blocking("making an image of steps", move || Ok(store.finish_build(&config, &layers, &[], now)?));
+        let made = blocking("creating the cache image", move || Ok(store.finish_build(&config, &layers, &[], now)?));
         self.client.tell(Output::Cache(made.await?.0.to_string())).await
     }
 }

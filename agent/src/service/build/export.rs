@@ -63,7 +63,7 @@ impl Builder {
         } else if !others.is_empty() {
             let others: Vec<String> = others.iter().map(|other| other.config.platform().to_string()).collect();
             let text = format!(
-                "[Warning] the node keeps the image for {}; that for {} is only in the cache: --push or -o type=oci takes all along",
+                "[Warning] the node stores only the image for {}; the image for {} is only in the build cache: use --push or -o type=oci to export all platforms",
                 own.config.platform(),
                 others.join(", ")
             );
@@ -76,14 +76,14 @@ impl Builder {
     async fn kept(&self, target: &State, names: Vec<Reference>) -> Result<(Digest, Digest)> {
         let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.finished(target));
         let now = crate::clock::wall().0.div_euclid(1_000_000_000);
-        Ok(blocking("making an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
+        Ok(blocking("creating an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
     }
 
     /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
     /// registry.
     async fn pushed(&self, step: u32, id: Digest, others: &[Arc<State>], names: &[String]) -> Result<Option<String>> {
         if names.is_empty() {
-            return Err(Failure::invalid("a tag is needed to push the image: --tag gives it"));
+            return Err(Failure::invalid("a tag is needed to push the image: use --tag"));
         }
         let (mut images, mut guests) = (Vec::new(), Guests { containers: self.containers.clone(), ids: Vec::new() });
         for other in others {
@@ -156,7 +156,7 @@ impl Drop for Guests {
         for id in &self.ids {
             let removed = self.containers.images().remove(&id.to_string(), false, || self.containers.image_users());
             if let Err(error) = removed {
-                tracing::warn!(image = %id, %error, "an image that was only to be pushed stays");
+                tracing::warn!(image = %id, %error, "failed to remove a temporary image after pushing it");
             }
         }
     }
@@ -171,7 +171,7 @@ impl Write for Chunks {
         let output = Some(Output::Export(bytes[..count].to_vec()));
         match self.0.blocking_send(Ok(wire::BuildOutput { output })) {
             Ok(()) => Ok(count),
-            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client went away")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected")),
         }
     }
 

@@ -56,7 +56,7 @@ pub async fn build(
 ) -> Result<Outgoing<wire::BuildOutput>, Status> {
     use wire::build_input::Input;
     let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
-        return Err(Status::invalid_argument("the first message of a build must be its start"));
+        return Err(Status::invalid_argument("the first build message must be a start message"));
     };
     let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
     let names = names.map_err(Error::from)?;
@@ -74,8 +74,8 @@ pub async fn build(
             let _ = sender.send(Err(failure.into())).await;
         }
         drop(sender);
-        if let Err(error) = blocking("trimming what builds have kept", move || Ok(store.trim_cache()?)).await {
-            tracing::warn!(%error, "what builds have kept may be more than it should be");
+        if let Err(error) = blocking("trimming the build cache", move || Ok(store.trim_cache()?)).await {
+            tracing::warn!(%error, "failed to trim the build cache; it may exceed its size limit");
         }
     });
     Ok(ReceiverStream::new(receiver))
@@ -85,7 +85,7 @@ pub async fn build(
 pub async fn clean_up(containers: Containers) {
     for container in containers.list().into_iter().filter(|container| container.labels.contains_key(BUILD_LABEL)) {
         if let Err(error) = containers.remove(container.id, true, true).await {
-            tracing::warn!(container = %container.id.short(), %error, "the container of a build that was cut off stays");
+            tracing::warn!(container = %container.id.short(), %error, "failed to remove the container of an interrupted build");
         }
     }
 }

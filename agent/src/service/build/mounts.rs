@@ -175,7 +175,7 @@ impl Builder {
         }
         if !mounted.variables.is_empty() {
             let containers = self.containers.clone();
-            let program = blocking("copying this program", move || containers.program()).await?;
+            let program = blocking("copying the orca binary", move || containers.program()).await?;
             mounted.mounts.push(model::Mount { target: GIVER.to_owned(), read_only: true, source: bind(&program) });
         }
         Ok(mounted)
@@ -223,7 +223,7 @@ impl Builder {
             }
             MountKind::Ssh { id, required, mode, uid, gid } => {
                 if !self.start.ssh.contains(&id) {
-                    let reason = format!("no SSH agent {id:?} was given to the build: --ssh {id} gives it");
+                    let reason = format!("no SSH agent {id:?} was given to the build: use --ssh {id}");
                     return if required { Err(Failure::invalid(reason)) } else { Ok(()) };
                 }
                 let agent = self.agent(&id, (mode, uid, gid))?;
@@ -253,7 +253,7 @@ impl Builder {
         let place = if is_file { scratch.join("file") } else { scratch.clone() };
         let copy = place.clone();
         let copying = move || {
-            std::fs::create_dir_all(&scratch).map_err(Error::io("make", &scratch))?;
+            std::fs::create_dir_all(&scratch).map_err(Error::io("create", &scratch))?;
             if !root.is_empty() {
                 root.copy_tree("/", &scratch)?;
             }
@@ -263,7 +263,7 @@ impl Builder {
             }
             Ok(())
         };
-        blocking("making a mount ready", copying).await?;
+        blocking("preparing a mount", copying).await?;
         Ok(bind(&place))
     }
 
@@ -287,7 +287,7 @@ impl Builder {
     /// Returns the directory of a cache that is shared between builds, and leases it for the duration of this `RUN`.
     async fn lasting(&self, id: String, mounted: &mut Mounted) -> Result<PathBuf> {
         let (store, name, now) = (self.store.clone(), id.clone(), self.now);
-        let (dir, lease) = blocking("looking for a cache", move || Ok(store.cache_mount(&name, now)?)).await?;
+        let (dir, lease) = blocking("looking up a cache mount", move || Ok(store.cache_mount(&name, now)?)).await?;
         mounted.leases.push(lease);
         mounted.caches.insert(id, dir.clone());
         Ok(dir)
@@ -310,8 +310,8 @@ impl Builder {
             }
         };
         let (dir, new) = (dir.to_path_buf(), self.scratch.path().join(format!("cache-{}", crate::random::bits128()?)));
-        let made = blocking("making a cache", move || {
-            std::fs::create_dir_all(&new).map_err(Error::io("make", &new))?;
+        let made = blocking("creating a cache mount", move || {
+            std::fs::create_dir_all(&new).map_err(Error::io("create", &new))?;
             if let Some(first) = first.filter(|first| !first.is_empty()) {
                 first.copy_tree("/", &new)?;
             }
@@ -319,13 +319,13 @@ impl Builder {
             let mode = rustix::fs::Mode::from_raw_mode(mode);
             rustix::fs::chmod(&new, mode).map_err(Error::io("set the mode of", &new))?;
             if let Some(parent) = dir.parent() {
-                std::fs::create_dir_all(parent).map_err(Error::io("make", parent))?;
+                std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
             }
             // Rename so that creation is atomic even after a crash. Another build may have created the directory in the
             // meantime.
             match std::fs::rename(&new, &dir) {
                 Err(_) if dir.exists() => Ok(()),
-                done => done.map_err(Error::io("make", &dir)),
+                done => done.map_err(Error::io("create", &dir)),
             }
         });
         Ok(made.await?)

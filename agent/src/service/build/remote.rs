@@ -52,13 +52,13 @@ impl Builder {
             {
                 let commit = version.unwrap_or_default();
                 return Err(Failure::invalid(format!(
-                    "{shown} is at commit {commit}, not at {wanted} as --checksum says"
+                    "{shown} is at commit {commit}, not at {wanted} as required by --checksum"
                 )));
             }
             return Ok(Remote { origin, checksum: None, version });
         }
         if copy.keep_git_dir {
-            return Err(Failure::invalid(format!("--keep-git-dir is for repositories, and {shown} is none")));
+            return Err(Failure::invalid(format!("--keep-git-dir requires a Git repository, but {shown} is not one")));
         }
         let checksum = copy.checksum.as_deref().map(str::parse::<Digest>).transpose()?;
         if checksum.is_some() {
@@ -92,8 +92,9 @@ impl Builder {
     async fn file(&self, origin: &Origin) -> Result<(String, Digest)> {
         let context = self.context(origin).await?;
         let names = context.names(b"")?;
-        let name =
-            names.first().ok_or_else(|| Failure::invalid(format!("{}: nothing came", redact_url(&origin.name))))?;
+        let name = names
+            .first()
+            .ok_or_else(|| Failure::invalid(format!("{}: the download produced no file", redact_url(&origin.name))))?;
         self.client.digests(origin, &context, context.without_digest([name])).await?;
         Ok((String::from_utf8_lossy(name).into_owned(), context.digest(name)?))
     }

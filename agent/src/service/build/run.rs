@@ -91,8 +91,7 @@ impl Builder {
         } else {
             return Ok(());
         };
-        let message =
-            format!("{refused} is not allowed: --allow {refused} allows it, or entitlements in a Compose file");
+        let message = format!("{refused} is not allowed: use --allow {refused}, or entitlements in a Compose file");
         Err(Failure::invalid(message))
     }
 
@@ -108,7 +107,7 @@ impl Builder {
                 if device.required {
                     return Err(Failure::invalid(text));
                 }
-                self.client.tell(Output::Warning(format!("[Warning] {text}: RUN goes on without it"))).await?;
+                self.client.tell(Output::Warning(format!("[Warning] {text}: RUN continues without it"))).await?;
             }
             device_ids.extend(found);
         }
@@ -158,7 +157,7 @@ impl Builder {
             let id = containers.create(request).await?.id;
             Ok::<_, crate::Error>((id, Removed { containers, id: Some(id) }))
         });
-        let (id, container) = creating.await.map_err(|_| crate::Error::Thread("making a container"))??;
+        let (id, container) = creating.await.map_err(|_| crate::Error::Thread("creating a container"))??;
         let (code, tail) = self.follow(id, number).await?;
         if code != 0 {
             let program = args.join(" ");
@@ -237,7 +236,7 @@ impl Builder {
         let (failed, failure) = oneshot::channel();
         let upload = Upload::of_task(task, failed);
         let store = self.store.clone();
-        let made = blocking("taking what a program has changed", move || Ok(store.add_layer(upload)?)).await;
+        let made = blocking("committing the changes of a RUN step", move || Ok(store.add_layer(upload)?)).await;
         match (made, failure.await) {
             (Err(_), Ok(error)) => Err(error.into()),
             (made, _) => Ok(Some(made?)),
@@ -257,8 +256,7 @@ fn permit_platform(platform: &Platform, host: &Platform) -> Result<()> {
         return Ok(());
     }
     Err(Failure::invalid(format!(
-        "RUN for {platform} can't be done on {host}: the kernel has no interpreter for it. Install one (Debian's qemu-user-static), \
-         or have the stage run here (FROM --platform=$BUILDPLATFORM) and only copy from it"
+        "cannot execute RUN for {platform} on {host}: the kernel has no interpreter for that architecture. Install one (Debian's qemu-user-static), or run the stage natively (FROM --platform=$BUILDPLATFORM) and only copy from it"
     )))
 }
 
@@ -336,7 +334,7 @@ impl Drop for Removed {
             let containers = self.containers.clone();
             runtime.spawn(async move {
                 if let Err(error) = containers.remove(id, true, true).await {
-                    tracing::warn!(container = %id.short(), %error, "the container of a build that ended stays");
+                    tracing::warn!(container = %id.short(), %error, "failed to remove the container of a finished build");
                 }
             });
         }

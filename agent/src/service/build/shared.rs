@@ -108,7 +108,7 @@ impl Shared {
         let cell = lock(&self.contexts).entry(origin.clone()).or_default().clone();
         let made = cell.get_or_try_init(|| async {
             let spool = self.scratch.path().join(format!("context-{}", crate::random::bits128()?));
-            std::fs::create_dir_all(&spool).map_err(Error::io("make", &spool))?;
+            std::fs::create_dir_all(&spool).map_err(Error::io("create", &spool))?;
             let mut context = Context::new(spool);
             let title = match (origin.remote, origin.name.as_str()) {
                 (true, source) => format!("[internal] fetch {}", redact_url(source)),
@@ -204,7 +204,7 @@ impl Shared {
             Some(digest) => Some(*digest),
             None => sources.published(&self.store, &name).await.map(|known| known.digest),
         };
-        let top = known.ok_or_else(|| Failure::invalid(format!("{}: no manager knows it", name.familiar())))?;
+        let top = known.ok_or_else(|| Failure::invalid(format!("{}: no manager has this image", name.familiar())))?;
         let (store, wanted) = (self.store.clone(), platform.clone());
         if !blocking("looking for an image", move || Ok(store.has_for(&top, &wanted))).await? {
             let peers = sources.neighbours().peers();

@@ -36,13 +36,13 @@ impl Builder {
     /// Opens a socket that forwards to the client's SSH agent `id`.
     pub(super) fn agent(self: &Arc<Builder>, id: &str, (mode, uid, gid): (u32, u32, u32)) -> Result<Agent> {
         let dir = self.scratch.path().join(format!("ssh-{}", crate::random::bits128()?));
-        std::fs::create_dir(&dir).map_err(Error::io("make", &dir))?;
+        std::fs::create_dir(&dir).map_err(Error::io("create", &dir))?;
         let path = dir.join("agent");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let handle = rustix::fs::open(&dir, flags, Mode::empty()).map_err(Error::io("open", &dir))?;
         // Bind through `/proc/self/fd` to avoid the length limit on Unix socket paths.
         let short = format!("/proc/self/fd/{}/agent", handle.as_raw_fd());
-        let listener = UnixListener::bind(short).map_err(Error::io("listen at", &path))?;
+        let listener = UnixListener::bind(short).map_err(Error::io("listen on", &path))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
         chmod(&path, Mode::from_raw_mode(mode)).map_err(Error::io("set the mode of", &path))?;
         let (builder, id) = (self.clone(), id.to_owned());

@@ -54,8 +54,9 @@ impl Builder {
         let triggers = std::mem::take(&mut state.config.config.on_build);
         let triggers: std::result::Result<Vec<Instruction>, String> =
             triggers.iter().map(|text| parse_trigger(text, stage.span)).collect();
-        let triggers =
-            triggers.map_err(|reason| Failure::invalid(format!("ONBUILD of its base: {reason}")).at(stage.span))?;
+        let triggers = triggers.map_err(|reason| {
+            Failure::invalid(format!("invalid ONBUILD trigger in the base image: {reason}")).at(stage.span)
+        })?;
         let layers = triggers.iter().chain(&stage.instructions).filter(|own| makes_layers(&own.kind)).count();
         let platform = self.planned(index)?.platform;
         let mut place = Place { index, stage, platform, total: layers + 1, done: 0 };
@@ -119,7 +120,7 @@ impl Builder {
                     let layout = value.starts_with(SCHEME).then_some(value.as_str());
                     let image = value.strip_prefix("docker-image://").or(layout);
                     let image =
-                        image.ok_or_else(|| Failure::invalid(format!("context {name}: {value} is no image")))?;
+                        image.ok_or_else(|| Failure::invalid(format!("context {name}: {value} is not an image")))?;
                     self.from_image(image, &planned.platform).await
                 }
                 None => {
@@ -204,7 +205,7 @@ impl Builder {
         self.step(place, state, step, |_| async {
             let root = self.root(&snapshot).await?;
             let builder = self.clone();
-            let made = blocking("making a working directory", move || {
+            let made = blocking("creating the working directory", move || {
                 if exists(&root, path.trim_matches('/').as_bytes())? {
                     return Ok(None);
                 }
@@ -319,7 +320,7 @@ impl Builder {
 
     async fn remember(&self, key: Key, record: CacheRecord) -> Result<()> {
         let store = self.store.clone();
-        Ok(blocking("remembering a step", move || Ok(store.remember(&key, &record)?)).await?)
+        Ok(blocking("caching a build step", move || Ok(store.remember(&key, &record)?)).await?)
     }
 }
 

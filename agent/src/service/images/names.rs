@@ -21,7 +21,7 @@ pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<w
         store.tag(&request.source, &target, now_seconds())?;
         Ok(store.get(&target.to_string())?.id)
     };
-    let id = blocking("naming an image", tagged).await?;
+    let id = blocking("tagging an image", tagged).await?;
     service.containers().events().record(Kind::Image, "tag", id.to_string(), &[("name", name)]);
     Ok(wire::TagReply {})
 }

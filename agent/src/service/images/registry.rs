@@ -38,7 +38,9 @@ pub async fn pull(service: &ImagesService, request: wire::PullRequest) -> Result
     let service = service.clone();
     if is_published(&request.reference) {
         if request.all_tags {
-            return Err(Status::invalid_argument("images of registry.orca are pulled one by one"));
+            return Err(Status::invalid_argument(
+                "--all-tags is not supported when pulling from registry.orca: pull each tag separately",
+            ));
         }
         return Ok(tell(noted, |reporter| async move {
             let containers = service.containers();
@@ -65,7 +67,9 @@ pub async fn push(service: &ImagesService, request: wire::PushRequest) -> Result
     let service = service.clone();
     if is_published(&request.reference) {
         if request.all_tags {
-            return Err(Status::invalid_argument("images are pushed to registry.orca one by one"));
+            return Err(Status::invalid_argument(
+                "--all-tags is not supported when pushing to registry.orca: push each tag separately",
+            ));
         }
         return Ok(tell(noted, |reporter| async move {
             let containers = service.containers();
@@ -124,7 +128,7 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
         Some(current) => service.containers().sources().image_of_others(&name.at_digest(current)).await,
         None => None,
     };
-    let looking = blocking("looking at an image", move || {
+    let looking = blocking("inspecting an image", move || {
         let image = found.image.or_else(|| store.image_of(&found.digest));
         let is_same = |current: &Digest| image.is_some() && store.image_of(current).or(elsewhere) == image;
         // Pushing an image can change its digest without changing its content. Keep the current digest so that the
@@ -165,7 +169,7 @@ async fn resolve_for_cluster(
         (Ok(Ok(resolved)), _) => return Ok(resolved),
         (_, Some(known)) => return Ok(known.digest.into()),
         (Ok(Err(error)), None) => error.to_string(),
-        (Err(_), None) => format!("no answer within {} s", RESOLVE.as_secs()),
+        (Err(_), None) => format!("no response within {} s", RESOLVE.as_secs()),
     };
     let image = name.familiar();
     Err(Status::not_found(format!(

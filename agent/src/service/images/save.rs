@@ -19,7 +19,7 @@ const AHEAD: usize = 4;
 
 pub async fn save(service: &ImagesService, request: wire::SaveRequest) -> Result<Outgoing<wire::SaveChunk>, Status> {
     if request.images.is_empty() {
-        return Err(Status::invalid_argument("name at least one image to save"));
+        return Err(Status::invalid_argument("specify at least one image to save"));
     }
     let platform = platform(request.platform.as_deref())?;
     let containers = service.containers().clone();
@@ -46,7 +46,7 @@ impl Write for Chunks {
         let count = chunk.chunk.len();
         match self.0.blocking_send(Ok(chunk)) {
             Ok(()) => Ok(count),
-            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client went away")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected")),
         }
     }
 

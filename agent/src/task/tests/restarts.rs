@@ -76,7 +76,7 @@ fn a_clock_that_is_set_changes_neither_the_window_nor_the_waits() {
             life.started();
         }
         life.set_by = jump;
-        assert_eq!(crash(&mut life, 1), 1, "the third");
+        assert_eq!(crash(&mut life, 1), 1, "only the third restart remains");
         // Two short runs, then a long one during which the clock is changed.
         let mut life = Life::running(policy(RestartCondition::Always));
         for (seconds, set_by, wait) in [(1, 0, 100), (1, jump, 200), (10, 0, 100)] {
@@ -128,22 +128,22 @@ fn what_a_user_has_killed_rests() {
     assert_eq!(
         (life.after(100 * SECOND), life.machine.task_state()),
         (vec![], TaskState::Failed),
-        "it waits no longer"
+        "the pending restart is cancelled"
     );
     let mut life = Life::running(policy(RestartCondition::Always));
     assert_eq!(life.step(kill.clone()), [Action::Signal(9)]);
-    assert_eq!(life.after(10 * SECOND), [Action::Kill], "the first may have been lost");
+    assert_eq!(life.after(10 * SECOND), [Action::Kill], "SIGKILL is resent in case it was lost");
     let mut life = Life::running(policy(RestartCondition::Always));
     life.step(Event::Restart { count: None, options: StopOptions::default() });
     assert_eq!(life.step(kill.clone()), [Action::Signal(9)]);
-    assert_eq!(life.exited(137), [Action::Start { generation: 2 }], "the restart only comes earlier");
+    assert_eq!(life.exited(137), [Action::Start { generation: 2 }], "a kill only makes the restart happen sooner");
     let mut life = Life::running(policy(RestartCondition::Always));
     life.exited(1);
     life.step(kill.clone());
-    assert_eq!(life.machine.task_state(), TaskState::Failed, "it has ended before the kill came");
+    assert_eq!(life.machine.task_state(), TaskState::Failed, "the container exited before the kill arrived");
     let mut life = Life::running(policy(RestartCondition::Always));
     life.step(Event::Stop(StopOptions::default()));
     life.step(kill);
     life.exited(137);
-    assert_eq!(life.machine.task_state(), TaskState::Running, "managers know that it was stopped");
+    assert_eq!(life.machine.task_state(), TaskState::Running, "the managers know that the task was stopped");
 }

@@ -36,14 +36,18 @@ fn one_of_a_service_is_ended_and_leaves_its_place_to_another_task() {
         assert_eq!(probe(&mut life, &[1]), []);
         assert_eq!(probe(&mut life, &[1]), [Action::Signal(15)]);
         assert_eq!(life.machine.error(), Some("its health check fails: refused"));
-        assert_eq!(life.machine.task_state(), TaskState::Running, "until it has ended");
-        assert_eq!(life.after(10 * SECOND), [Action::Kill], "what does not end in its grace period is killed");
+        assert_eq!(life.machine.task_state(), TaskState::Running, "the task is running until the container exits");
+        assert_eq!(life.after(10 * SECOND), [Action::Kill], "the container is killed after its grace period");
         // The task fails even if the container exits with code 0.
         assert_eq!(life.exited(0), []);
         let next = Machine::resume(life.machine.policy().clone(), life.machine.save());
         for machine in [&life.machine, &next] {
             assert_eq!((machine.stage(), machine.task_state()), (Stage::Exited, TaskState::Failed), "{condition:?}");
-            assert_eq!(machine.health(), model::Health::Unhealthy, "the managers are to know why");
+            assert_eq!(
+                machine.health(),
+                model::Health::Unhealthy,
+                "the health status shows managers why the task failed"
+            );
             assert_eq!(machine.error(), Some("its health check fails: refused"));
         }
         // A user can start the same container again.
@@ -94,5 +98,5 @@ fn what_its_user_wants_comes_first() {
     assert_eq!(probe(&mut life, &[1]), [Action::Signal(15)]);
     assert_eq!(life.step(Event::Stop(StopOptions::default())), [Action::Signal(15)]);
     life.exited(143);
-    assert_eq!(life.machine.phase(), ContainerPhase::Exited, "it stays stopped");
+    assert_eq!(life.machine.phase(), ContainerPhase::Exited, "the container stays stopped");
 }

@@ -121,7 +121,7 @@ impl Watching {
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     let paths = batch.take();
                     if let Err(error) = act(plan(&rules, &paths)).await {
-                        eprintln!("orca: {error}; what has changed is tried again with the next change");
+                        eprintln!("orca: {error}; will retry on the next change");
                         batch.owe(paths);
                     }
                 }
@@ -197,7 +197,7 @@ fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
     let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
     if triggers.is_empty() {
         return Err(Error::NotConverged(
-            "none of the services is configured for watch: give one a `develop.watch` section".into(),
+            "none of the services is configured for watch: add a `develop.watch` section to at least one".into(),
         ));
     }
     let builds = triggers.iter().filter(|trigger| trigger.action == Action::Rebuild);
@@ -210,7 +210,10 @@ fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
         let Some(service) = services.get(trigger.service.as_str()) else { continue };
         if trigger.action.syncs() && is_bound(service, &trigger.path) {
             let path = trigger.path.display();
-            eprintln!("WARNING: {path} is a bind mount of service {:?} already: it is not watched", trigger.service);
+            eprintln!(
+                "WARNING: {path} is already bind-mounted in service {:?} and will not be watched",
+                trigger.service
+            );
             continue;
         }
         if !contexts.contains_key(service.name) {

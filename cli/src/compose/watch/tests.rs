@@ -39,7 +39,7 @@ fn targets(rule: Rule, path: &str) -> Vec<String> {
 fn files_have_their_place_in_the_container() {
     let sync = |ignore: &[&str], include: &[&str]| rule(Action::Sync, ignore, include);
     assert_eq!(targets(sync(&[], &[]), "/p/src/a/b.js"), ["/app/a/b.js"]);
-    assert!(targets(sync(&[], &[]), "/p/src").is_empty(), "the directory itself is nobody's file");
+    assert!(targets(sync(&[], &[]), "/p/src").is_empty(), "the watched directory itself must not be synced");
     assert!(targets(sync(&[], &[]), "/p/srcs/a").is_empty());
     assert!(targets(sync(&["node_modules/"], &[]), "/p/src/node_modules/x").is_empty());
     assert_eq!(targets(sync(&["node_modules/", "!node_modules/mine"], &[]), "/p/src/node_modules/mine").len(), 1);
@@ -64,7 +64,7 @@ fn dockerignore_is_of_the_context() {
     };
     let rule = with("/p/src");
     assert!(!rule.matches(Path::new("/p/src/gen/x")) && rule.is_blind_to(Path::new("/p/src/gen")));
-    assert!(rule.matches(Path::new("/p/src/a.log")), "the pattern is about the context's own files");
+    assert!(rule.matches(Path::new("/p/src/a.log")), "the pattern matches only at the context root");
     assert!(!with("/p").matches(Path::new("/p/a.log")));
     assert!(with("/other").matches(Path::new("/other/a.log")));
 }
@@ -83,7 +83,7 @@ fn actions_are_put_together() {
     assert_eq!((found.restarts(), found.exec.len()), (vec!["web".to_owned()], 1));
     assert!(found.rebuild.is_empty());
     let built = plan(&[rule(Action::Rebuild, &[], &[]), rule(Action::Restart, &[], &[])], &changed);
-    assert!(built.rebuild.contains("web") && built.restarts().is_empty(), "what is made again is fresh");
+    assert!(built.rebuild.contains("web") && built.restarts().is_empty(), "a rebuilt service needs no restart");
     let mut late = rule(Action::Sync, &[], &[]);
     late.trigger.initial_sync = false;
     assert!(initial(&[late], &changed).sync.is_empty());

@@ -53,7 +53,7 @@ impl Tree {
     /// Starts watching these files and directories, which need not exist yet. Descends only into directories that
     /// `filter` accepts.
     pub fn new(roots: BTreeSet<PathBuf>, sees: Sees) -> Result<Self> {
-        let inotify = inotify::init(CreateFlags::CLOEXEC).map_err(|error| failed("watch files below", "/", error))?;
+        let inotify = inotify::init(CreateFlags::CLOEXEC).map_err(|error| failed("watch files under", "/", error))?;
         let roots: Vec<PathBuf> = roots.into_iter().collect();
         let mut tree = Self { inotify, roots: roots.clone(), sees, watches: HashMap::new(), known: BTreeMap::new() };
         let mut present = BTreeSet::new();
@@ -89,7 +89,7 @@ impl Tree {
                     name: event.file_name().map(|name| PathBuf::from(OsStr::from_bytes(name.to_bytes()))),
                 }),
                 Err(Errno::INTR) => continue,
-                Err(error) => return Err(failed("watch files below", "/", error)),
+                Err(error) => return Err(failed("watch files under", "/", error)),
             }
             if reader.is_buffer_empty() {
                 return Ok(told);
@@ -271,11 +271,10 @@ fn failed(action: &'static str, path: impl AsRef<Path>, error: Errno) -> Error {
     let path = path.as_ref().to_owned();
     let source = match error {
         Errno::NOSPC => std::io::Error::other(
-            "the limit of watched directories is reached: raise it with sysctl fs.inotify.max_user_watches, or let `ignore` or \
-             .dockerignore leave more out",
+            "the inotify watch limit is reached: raise it with sysctl fs.inotify.max_user_watches, or exclude more directories with `ignore` or .dockerignore",
         ),
         Errno::MFILE => std::io::Error::other(
-            "the limit of processes that watch files is reached: raise it with sysctl fs.inotify.max_user_instances",
+            "the inotify instance limit is reached: raise it with sysctl fs.inotify.max_user_instances",
         ),
         error => error.into(),
     };

@@ -19,7 +19,7 @@ fn failed(action: &'static str, path: &str) -> impl FnOnce(io::Error) -> Error {
 fn text(path: PathBuf) -> Result<String> {
     path.into_os_string().into_string().map_err(|path| Error::Unsupported {
         what: format!("the path {}", Path::new(&path).display()),
-        instead: "its name is not UTF-8: rename it, or copy the directory that it is in".into(),
+        instead: "its name is not valid UTF-8; rename it, or copy its parent directory".into(),
     })
 }
 
@@ -54,7 +54,7 @@ pub fn target(path: &str) -> Result<End> {
     for _ in 0..=LINKS_MAX {
         match fs::symlink_metadata(&path) {
             Ok(found) if found.file_type().is_symlink() => {
-                let link = text(fs::read_link(path.trim_end_matches('/')).map_err(failed("read the link", &path))?)?;
+                let link = text(fs::read_link(path.trim_end_matches('/')).map_err(failed("read the symlink", &path))?)?;
                 path = paths::absolute(&paths::split(&path).0, &link);
             }
             Ok(found) => {
@@ -72,7 +72,7 @@ pub fn target(path: &str) -> Result<End> {
             Err(error) => return Err(failed("open", &path)(error)),
         }
     }
-    Err(failed("follow the links of", &path)(io::ErrorKind::InvalidInput.into()))
+    Err(failed("resolve the symlinks in", &path)(io::ErrorKind::InvalidInput.into()))
 }
 
 fn must_be_writable(path: &str, found: &Metadata) -> Result<()> {

@@ -59,7 +59,8 @@ pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
         (Some(_), Some(_)) => {
             return Err(Error::Unsupported {
                 what: "copying between containers".into(),
-                instead: "copy to this machine first, or pipe: orca cp A:PATH - | orca cp - B:PATH".into(),
+                instead: "copy to the local filesystem first, or use a pipe: orca cp A:PATH - | orca cp - B:PATH"
+                    .into(),
             });
         }
         (None, None) => {
@@ -133,7 +134,9 @@ fn refused(path: &str, error: paths::Mismatch) -> Error {
 
 fn warn_dropped(count: u64) {
     if count > 0 {
-        eprintln!("orca: warning: {count} extended attributes were left out: the file system there has none");
+        eprintln!(
+            "orca: warning: {count} extended attributes were not copied: the destination filesystem does not support them"
+        );
     }
 }
 
@@ -177,7 +180,7 @@ pub async fn to(client: &mut Client, options: CopyOptions, source: &str, contain
     let there = target_there(client, container, path).await?;
     let (directory, chunks, keep_owners) = if source == "-" {
         if !there.is_dir {
-            let reason = "it must be a directory: a tar is extracted into it".into();
+            let reason = "it must be a directory to extract a tar archive into".into();
             return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
         }
         // Keep the owners recorded in a user-supplied tar archive.
@@ -298,7 +301,7 @@ async fn send(
             return Ok(());
         }
         while let Some(chunk) = chunks.recv().await {
-            let chunk = chunk.map_err(|source| Error::Terminal { action: "read what to copy", source })?;
+            let chunk = chunk.map_err(|source| Error::Terminal { action: "read the files to copy", source })?;
             if parts.send(wrap(ToPart::Chunk(chunk))).await.is_err() {
                 break;
             }

@@ -68,7 +68,7 @@ pub async fn extract_local(
     let reader = Receiver { chunks, current: Vec::new(), taken: 0 };
     let work = move || extract(reader, &Root::open(Path::new(&directory))?, b"", options);
     let done = tokio::task::spawn_blocking(work).await;
-    let done = done.map_err(|error| Error::Files(format!("the copy was cut off: {error}")))?;
+    let done = done.map_err(|error| Error::Files(format!("the copy was interrupted: {error}")))?;
     done.map_err(|error| Error::Files(error.to_string()))
 }
 

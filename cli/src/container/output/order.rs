@@ -81,7 +81,7 @@ mod tests {
         order.expect(0);
         order.expect(1);
         order.push(0, lines("1 a\n4 d\n5 e\n"));
-        assert_eq!(told(&mut order), "", "the other's may be older");
+        assert_eq!(told(&mut order), "", "source 1 may still have older lines");
         order.push(1, lines("2 b\n3 c\n"));
         assert_eq!(told(&mut order), "0a1b1c");
         order.settle(1);
@@ -90,7 +90,7 @@ mod tests {
         order.settle(0);
         order.push(1, lines("9 i\n"));
         order.push(2, lines("8 h\n7 g\n"));
-        assert_eq!(told(&mut order), "2h2g1i", "of one source lines stay in their order");
+        assert_eq!(told(&mut order), "2h2g1i", "lines from one source keep their order");
         assert_eq!(order.size, 0);
     }
 

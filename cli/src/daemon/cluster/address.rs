@@ -62,7 +62,7 @@ impl Said {
             (true, false) => Ok(by_daemon.clone()),
             (false, false) if said == *by_daemon => Ok(said),
             (false, false) => Err(Status::invalid_argument(format!(
-                "this node's daemon was started with {flag} {by_daemon}, which holds for any cluster: leave {flag} out here"
+                "this node's daemon was started with {flag} {by_daemon}, which applies to every cluster: omit {flag} from this command"
             ))),
         };
         Ok(Self {
@@ -94,14 +94,14 @@ impl Said {
             "" if !listen.ip().is_unspecified() => listen,
             "" => {
                 let found = before.filter(|ip| is_own(*ip)).or_else(|| source_towards(managers)).or_else(way_out);
-                let none = "could not choose an address to advertise, as this machine has no default route: give one with --advertise-addr";
+                let none = "could not choose an address to advertise because this machine has no default route: specify one with --advertise-addr";
                 SocketAddr::new(found.ok_or_else(|| Status::failed_precondition(none))?, listen.port())
             }
             said => {
                 let (host, port) = read("--advertise-addr", said)?;
                 let host = host.filter(|ip| !ip.is_unspecified()).ok_or_else(|| {
                     Status::invalid_argument(format!(
-                        "--advertise-addr must be an address that others reach, not {said}"
+                        "--advertise-addr must be an address that other nodes can reach, not {said}"
                     ))
                 })?;
                 // The advertised port defaults to the listen port.
@@ -109,7 +109,8 @@ impl Said {
             }
         };
         if listen.port() == 0 || advertised.port() == 0 {
-            let reason = "nobody reaches a node at port 0: leave the port out, or give --listen-addr another one";
+            let reason =
+                "other nodes cannot connect to port 0: omit the port, or specify another one with --listen-addr";
             return Err(Status::invalid_argument(reason));
         }
         let data_path = match read("--data-path-addr", &self.data_path)? {
@@ -145,14 +146,13 @@ fn read(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status>
     }
     let (host, port) = match text.rsplit_once(':') {
         None => (text, None),
-        Some((host, port)) => (host, Some(port.parse().map_err(|_| refused("its port is no number up to 65535"))?)),
+        Some((host, port)) => (host, Some(port.parse().map_err(|_| refused("the port must be a number up to 65535"))?)),
     };
     if host.is_empty() {
         return Ok((None, port));
     }
     let found = net::netlink::device_addresses(host).map_err(|error| Status::internal(error.to_string()))?;
-    let found =
-        found.ok_or_else(|| refused("it is no IP address, and this machine has no network interface of that name"))?;
+    let found = found.ok_or_else(|| refused("not an IP address or the name of a network interface on this machine"))?;
     Ok((Some(choose(&found).map_err(|reason| refused(&reason))?), port))
 }
 
@@ -165,12 +165,12 @@ fn choose(addresses: &[IpAddr]) -> Result<IpAddr, String> {
         match (found.next(), found.next()) {
             (Some(ip), None) => return Ok(*ip),
             (Some(one), Some(other)) => {
-                return Err(format!("the interface has several addresses ({one}, {other}): give one of them"));
+                return Err(format!("the interface has multiple addresses ({one}, {other}): specify one of them"));
             }
             (None, _) => {}
         }
     }
-    Err("the interface has no address that others reach".into())
+    Err("the interface has no address that other nodes can reach".into())
 }
 
 /// Returns whether `ip` is assigned to this machine. Returns `true` if the kernel cannot be queried, so that the node
@@ -218,8 +218,8 @@ mod tests {
         assert_eq!(shown("[fd00::1]:99", ""), "[fd00::1]:99 [fd00::1]:99");
         for (listen, advertise, word) in [
             ("nowhere0", "", "nowhere0"),
-            ("", "0.0.0.0", "others reach"),
-            ("", ":9", "others reach"),
+            ("", "0.0.0.0", "other nodes can reach"),
+            ("", ":9", "other nodes can reach"),
             ("lo:x", "", "port"),
             ("10.0.0.1:0", "", "port 0"),
             ("", "10.0.0.1:0", "port 0"),
@@ -249,7 +249,11 @@ mod tests {
         let near = ["127.0.0.9:1".parse().unwrap()];
         let found = |before| said("", "").find(&near, before).unwrap().advertised.ip();
         assert_eq!((found(Some(own)), found(Some(gone)), found(None)), (own, own, own));
-        assert_eq!(said("", "192.0.2.7").find(&near, Some(own)).unwrap().advertised.ip(), gone, "what is said counts");
+        assert_eq!(
+            said("", "192.0.2.7").find(&near, Some(own)).unwrap().advertised.ip(),
+            gone,
+            "an explicit address takes precedence"
+        );
     }
 
     #[test]

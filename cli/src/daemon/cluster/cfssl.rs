@@ -35,7 +35,7 @@ pub struct Cfssl {
 impl Signer for Cfssl {
     async fn sign(&self, order: Order) -> Result<String, String> {
         let answer = tokio::time::timeout(PATIENCE, post(self.shown().as_deref(), &order)).await;
-        certificate(&answer.map_err(|_| format!("no answer within {} s", PATIENCE.as_secs()))??)
+        certificate(&answer.map_err(|_| format!("no response within {} s", PATIENCE.as_secs()))??)
     }
 
     fn shown(&self) -> Option<Arc<Identity>> {
@@ -53,7 +53,7 @@ fn question(order: &Order) -> String {
 async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let url = Url::parse(&order.url).map_err(|error| text(&error))?;
-    let host = url.host_str().ok_or("its address names no host")?.trim_matches(['[', ']']);
+    let host = url.host_str().ok_or("the URL has no host")?.trim_matches(['[', ']']);
     let port = url.port_or_known_default().unwrap_or(443);
     let found = image::registry::lookup(host).await.map_err(|error| text(&error))?;
     let found: Vec<SocketAddr> = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
@@ -79,15 +79,16 @@ async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error.to_string()),
         _ => {}
     }
-    String::from_utf8(answer).map_err(|_| "its answer is no text".into())
+    String::from_utf8(answer).map_err(|_| "the response is not valid UTF-8".into())
 }
 
 /// Extracts the certificate from a CFSSL response, or returns the reason why there is none.
 fn certificate(answer: &str) -> Result<String, String> {
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("it has hung up: does it know this cluster's CA?")?;
+    let (head, body) =
+        answer.split_once("\r\n\r\n").ok_or("the server closed the connection: does it trust this cluster's CA?")?;
     let status = head.lines().next().unwrap_or_default();
     let body: Value =
-        serde_json::from_str(body).map_err(|_| format!("it does not speak the API of CFSSL ({status})"))?;
+        serde_json::from_str(body).map_err(|_| format!("the server does not implement the CFSSL API ({status})"))?;
     match body["result"]["certificate"].as_str().filter(|_| body["success"] == true) {
         Some(certificate) => Ok(format!("{}\n", certificate.trim())),
         None => Err(body["errors"][0]["message"].as_str().map_or_else(|| status.to_owned(), str::to_owned)),

@@ -27,7 +27,7 @@ pub(super) fn internal(error: impl std::fmt::Display) -> Status {
 
 fn availability(number: i32) -> Result<Availability, Status> {
     let availability = api::types::Availability::try_from(number);
-    availability.map(Into::into).map_err(|_| Status::invalid_argument(format!("there is no availability {number}")))
+    availability.map(Into::into).map_err(|_| Status::invalid_argument(format!("unknown availability {number}")))
 }
 
 /// Validates a data path port against Docker's range. 0 selects the default port.
@@ -69,12 +69,11 @@ async fn finds_leader(manager: &Manager) -> bool {
 fn unheard(document: &Document, reason: &str) -> String {
     let todo = match document.role {
         NodeRole::Manager => {
-            "they count on its vote until `orca node demote` and `orca node rm` on one of them, or, where too few are left to decide that, \
-             `orca swarm init --force-new-cluster`"
+            "it still counts toward the quorum until you run `orca node demote` and `orca node rm` on a manager, or `orca swarm init --force-new-cluster` if the quorum is lost"
         }
-        NodeRole::Worker => "they list it until `orca node rm` on one of them",
+        NodeRole::Worker => "it remains in the node list until you run `orca node rm` on a manager",
     };
-    format!("the managers could not be told that this node leaves ({reason}): {todo}")
+    format!("failed to notify the managers that this node is leaving ({reason}): {todo}")
 }
 
 impl Cluster {
@@ -145,8 +144,7 @@ impl Cluster {
         match own_projects(running).summary() {
             own if own.is_empty() || discard => Ok(()),
             own => Err(Status::failed_precondition(format!(
-                "this node has something of its own, which the cluster does not know: {own}. Remove it first, or give {instead}--discard to \
-                 have it removed with its containers (volumes stay)"
+                "this node has local state that is not part of the cluster: {own}. Remove it first, or use {instead}--discard to remove it along with its containers (volumes are kept)"
             ))),
         }
     }
@@ -167,16 +165,19 @@ impl Cluster {
         let heard = tokio::time::timeout(SETTLE, status.wait_for(|status| status.error.is_none())).await;
         if heard.is_err() {
             let reason = self.status.borrow().error.clone().unwrap_or_default();
-            return Err(Status::unavailable(format!("no manager of this node's cluster answers there: {reason}")));
+            return Err(Status::unavailable(format!(
+                "no manager of this node's cluster responded at the given addresses: {reason}"
+            )));
         }
         Ok(JoinReply { node: self.node().to_string(), role: api::types::NodeRole::from(place.role).into() })
     }
 
     /// Handles `swarm join`: joins a cluster as a worker or manager.
     pub(super) async fn join(&self, request: JoinRequest) -> Result<JoinReply, Status> {
-        let token: JoinToken = request.token.parse().map_err(|error: model::TokenError| {
-            Status::invalid_argument(format!("the join token cannot be used: {error}"))
-        })?;
+        let token: JoinToken = request
+            .token
+            .parse()
+            .map_err(|error: model::TokenError| Status::invalid_argument(format!("invalid join token: {error}")))?;
         let managers: Result<Vec<SocketAddr>, Status> =
             request.managers.iter().map(|manager| address::of_manager(manager)).collect();
         let managers = managers?;
@@ -192,7 +193,7 @@ impl Cluster {
         let said = said.within(&self.flags)?;
         let addresses = said.find(&managers, None)?;
         let brought = if request.import { own_projects(&running) } else { Projects::default() };
-        Self::may_discard(&running, request.discard || request.import, "--import to bring it along, or ")?;
+        Self::may_discard(&running, request.discard || request.import, "--import to move it into the cluster, or ")?;
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let cluster = running.manager.as_ref().map(|manager| manager.store().cluster());
@@ -249,15 +250,18 @@ impl Cluster {
             return;
         }
         if let Err(error) = self.answer_nodes(&mut running, document).await {
-            tracing::warn!(reason = error.message(), "other nodes cannot fetch images from this one; trying again");
+            tracing::warn!(
+                reason = error.message(),
+                "failed to open the cluster port, so other nodes cannot fetch images from this node; retrying"
+            );
         }
     }
 
     /// Handles `swarm unlock`: decrypts the node key and starts the manager.
     pub(super) async fn unlock(&self, key: &str) -> Result<(), Status> {
-        let key: KeptKey = key.parse().map_err(|error: model::KeptKeyError| {
-            Status::invalid_argument(format!("the unlock key cannot be used: {error}"))
-        })?;
+        let key: KeptKey = key
+            .parse()
+            .map_err(|error: model::KeptKeyError| Status::invalid_argument(format!("invalid unlock key: {error}")))?;
         let mut running = self.running.lock().await;
         let document = self.place().filter(|_| *self.locked.borrow());
         let document = document.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
@@ -285,11 +289,11 @@ impl Cluster {
         if waited {
             return Ok(());
         }
-        let reason = self.status.borrow().error.clone().unwrap_or_else(|| "no manager has answered".into());
+        let reason = self.status.borrow().error.clone().unwrap_or_else(|| "no manager has responded".into());
         Err(Status::new(
             Code::DeadlineExceeded,
             format!(
-                "this node has joined as a {role}, but has no session with a manager yet ({reason}); it goes on trying"
+                "this node has joined as a {role}, but has no session with a manager yet ({reason}); it will keep retrying"
             ),
         ))
     }
@@ -300,28 +304,27 @@ impl Cluster {
         let document = self.place().ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))?;
         if document.role == NodeRole::Manager && !request.force {
             return Err(Status::failed_precondition(format!(
-                "this node is a manager: leaving takes its vote away, and the last manager takes the cluster's state with it{}. \
-                 Demote it first with `orca node demote`, or give --force",
+                "this node is a manager: leaving removes its vote from the quorum, and if it is the last manager, the cluster state is lost{}. Demote it first with `orca node demote`, or use --force",
                 state_of_last(&running)
             )));
         }
         let told = match running.manager.as_ref().filter(|_| request.force) {
             Some(manager) if is_last(manager) => Ok(String::new()),
-            Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("they have no leader")),
+            Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
             _ => self.depart(&document, request.force).await,
         };
         let lost = match told {
             Ok(projects) if projects.is_empty() => String::new(),
             Ok(projects) => {
                 return Err(Status::failed_precondition(format!(
-                    "the containers of {projects} run on this node only, and would be removed (volumes stay). Take them down first, or give --force"
+                    "the containers of {projects} run on this node only, and would be removed (volumes are kept). Take them down first, or use --force"
                 )));
             }
             // A node that was already removed does not need to notify the managers.
             Err(error) if error.code() == Code::PermissionDenied => String::new(),
             Err(error) if !request.force => {
                 return Err(Status::unavailable(format!(
-                    "no manager could be told ({}); give --force to leave all the same",
+                    "failed to notify a manager ({}); use --force to leave anyway",
                     error.message()
                 )));
             }
@@ -329,7 +332,7 @@ impl Cluster {
             Err(error) => unheard(&document, error.message()),
         };
         if !lost.is_empty() {
-            tracing::warn!(reason = lost, "the managers have not let this node go");
+            tracing::warn!(reason = lost, "leaving although the managers have not removed this node");
         }
         self.become_alone(&mut running).await?;
         Ok(lost)

@@ -16,12 +16,11 @@ use tower_service::Service;
 use super::who::Names;
 
 /// The error that a worker returns for cluster management requests.
-const WORKER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a \
-                      manager (`orca info` lists them), choose one with --context or --host, or promote this node there";
+const WORKER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 
 /// The error for a request forwarded by a manager that still considers this node the leader. That manager then looks
 /// for the new leader.
-const NO_LONGER: &str = "it is no manager just now: its daemon ends or begins, or it was demoted";
+const NO_LONGER: &str = "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
 
 /// Returns whether a gRPC path belongs to a manager service.
 fn is_a_managers(path: &str) -> bool {
@@ -88,7 +87,7 @@ impl Service<Request<Body>> for Door {
                 }
                 (true, None, _) => Ok(Status::failed_precondition(WORKER).into_http()),
                 (false, _, Some(mut services)) => services.call(request).await,
-                (false, _, None) => Ok(Status::unimplemented("this port is for nodes of the cluster").into_http()),
+                (false, _, None) => Ok(Status::unimplemented("this port serves only cluster nodes").into_http()),
             }
         })
     }

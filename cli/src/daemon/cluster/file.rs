@@ -189,12 +189,15 @@ impl Files {
     pub fn document(&self) -> Result<Option<Document>> {
         let path = self.dir.join(FILE);
         let Some(text) = read(&path)? else { return Ok(None) };
-        let damaged = |reason: String| Error::Start { action: "use its place in the cluster", reason };
+        let damaged = |reason: String| Error::Start { action: "load its cluster membership", reason };
         let document: Document = serde_json::from_str(&text)
             .map_err(|error| damaged(format!("{} is damaged ({error}); restore it from a backup", path.display())))?;
         if document.format != FORMAT {
             let found = document.format;
-            return Err(damaged(format!("{} is of format {found}; run the release that wrote it", path.display())));
+            return Err(damaged(format!(
+                "{} has format version {found}; run the release that wrote it",
+                path.display()
+            )));
         }
         Ok(Some(document))
     }
@@ -206,7 +209,7 @@ impl Files {
     /// Fails on an I/O error, and while the key is encrypted.
     pub fn key(&self) -> Result<NodeKey> {
         if self.sealed_key()?.is_some() {
-            return Err(Error::Start { action: "use its key", reason: manager::Error::Locked.to_string() });
+            return Err(Error::Start { action: "load its private key", reason: manager::Error::Locked.to_string() });
         }
         self.key_in(KEY)
     }
@@ -251,7 +254,7 @@ impl Files {
     /// Saves the membership atomically.
     pub fn save(&self, document: &Document) -> Result<()> {
         let text = serde_json::to_string_pretty(document)
-            .map_err(|error| Error::Start { action: "keep its place in the cluster", reason: error.to_string() })?;
+            .map_err(|error| Error::Start { action: "save its cluster membership", reason: error.to_string() })?;
         self.write(FILE, text.as_bytes())
     }
 

@@ -91,9 +91,9 @@ impl Turns {
 /// Runs one reconciliation pass. Returns `true` if nothing is left to do.
 async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool {
     if let Some(moved) = cluster.moved(document) {
-        tracing::info!(from = %document.address, to = %moved.address, "this node is reached elsewhere from now on");
+        tracing::info!(from = %document.address, to = %moved.address, "this node's address has changed");
         if let Err(error) = cluster.relocate(&moved).await {
-            tracing::warn!(reason = error.message(), "where this node is now could not be kept; trying again");
+            tracing::warn!(reason = error.message(), "failed to save this node's new address; retrying");
         }
         return false;
     }
@@ -139,11 +139,11 @@ async fn look(cluster: &Cluster, document: &Document, turns: &mut Turns) -> bool
 async fn hold_office(cluster: &Cluster, document: &Document) -> bool {
     let mut running = cluster.running.lock().await;
     if let Err(error) = cluster.be_in_office(&mut running, document).await {
-        tracing::error!(reason = error.message(), "this node cannot be the manager that it is to be; trying again");
+        tracing::error!(reason = error.message(), "failed to start this node's manager; retrying");
         return false;
     }
     cluster.enlist(&running, document).await.unwrap_or_else(|error| {
-        tracing::warn!(reason = error.message(), "this manager is not one of the group yet");
+        tracing::warn!(reason = error.message(), "this manager has not joined the Raft group yet");
         false
     })
 }
@@ -152,7 +152,10 @@ async fn hold_office(cluster: &Cluster, document: &Document) -> bool {
 async fn keep_key(cluster: &Cluster, document: &Document) -> bool {
     let running = cluster.running.lock().await;
     cluster.keep_key(&running, document).await.unwrap_or_else(|error| {
-        tracing::warn!(reason = error.message(), "this node's key is not kept as the cluster wants; trying again");
+        tracing::warn!(
+            reason = error.message(),
+            "failed to apply the cluster's autolock setting to the node key; retrying"
+        );
         false
     })
 }
@@ -160,7 +163,7 @@ async fn keep_key(cluster: &Cluster, document: &Document) -> bool {
 /// Renews the node's certificate. While the node key is locked, renews the agent's certificate instead, so that the
 /// agent stays in the cluster.
 async fn renew(cluster: &Cluster, document: &Document, is_sealed: bool) {
-    tracing::info!("this node gets its next certificate");
+    tracing::info!("renewing the node certificate");
     let renewed = match is_sealed {
         true => match cluster.renew_for_agent(document).await {
             Ok(renewed) => cluster.relocate(&renewed).await,
@@ -173,7 +176,7 @@ async fn renew(cluster: &Cluster, document: &Document, is_sealed: bool) {
     };
     let refused = renewed.err().map(|error| error.message().to_owned());
     if let Some(reason) = &refused {
-        tracing::warn!(reason, "the certificate could not be renewed; trying again");
+        tracing::warn!(reason, "failed to renew the node certificate; retrying");
     }
     let refused = refused.filter(|_| !cluster.is_certified());
     cluster.status.send_modify(|status| status.uncertified = refused);
@@ -186,7 +189,10 @@ async fn next(cluster: &Cluster, document: &Document) -> Result<Document, Status
         match cluster.certify_itself(&manager, document).await {
             Ok(Some(renewed)) => return Ok(renewed),
             Ok(None) => {}
-            Err(error) => tracing::warn!(reason = error.message(), "this manager cannot issue its own; asking others"),
+            Err(error) => tracing::warn!(
+                reason = error.message(),
+                "this manager failed to issue its own certificate; trying the other managers"
+            ),
         }
     }
     cluster.renew(document).await
@@ -200,7 +206,10 @@ impl Cluster {
         match said.find(&document.addresses(), Some(document.address.ip())) {
             Ok(found) => Some(document.at(said, found)).filter(|moved| moved != document),
             Err(error) => {
-                tracing::warn!(reason = error.message(), "where this node is cannot be told; it stays where it was");
+                tracing::warn!(
+                    reason = error.message(),
+                    "failed to determine this node's address; keeping the previous one"
+                );
                 None
             }
         }
@@ -214,7 +223,7 @@ impl Cluster {
         document.managers = managers;
         let kept = self.files.save(&document).and_then(|()| self.speak(&document));
         if let Err(error) = kept {
-            tracing::warn!(%error, "where managers are could not be kept");
+            tracing::warn!(%error, "failed to save the manager addresses");
         }
         drop(running);
     }

@@ -32,7 +32,7 @@ async fn with_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
     tls: &Arc<ClientConfig>,
     call: impl Fn(MembershipClient<Channel>) -> F,
 ) -> Result<R, Status> {
-    let mut last = Status::unavailable("no address of a manager is known");
+    let mut last = Status::unavailable("no manager address is known");
     for address in addresses {
         let channel = match api::remote::connect_manager(*address, tls.clone(), CONNECT).await {
             Ok(channel) => channel,
@@ -45,7 +45,7 @@ async fn with_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
             Ok(Ok(reply)) => return Ok(reply.into_inner()),
             Ok(Err(status)) if status.code() == Code::Unavailable => last = status,
             Ok(Err(status)) => return Err(status),
-            Err(_) => last = Status::unavailable(format!("the manager at {address} did not answer within 15 s")),
+            Err(_) => last = Status::unavailable(format!("the manager at {address} did not respond within 15 s")),
         }
     }
     Err(last)
@@ -60,8 +60,9 @@ fn dates(reply: &IssueReply) -> (Timestamp, Timestamp) {
 
 fn filled(mut document: Document, reply: IssueReply) -> Result<Document, Status> {
     let role = api::types::NodeRole::try_from(reply.role);
-    document.role = role.map(NodeRole::from).map_err(|_| Status::internal("the managers gave an unknown role"))?;
-    document.cluster = reply.cluster.parse().map_err(|_| Status::internal("the managers gave no id of a cluster"))?;
+    document.role = role.map(NodeRole::from).map_err(|_| Status::internal("the managers returned an unknown role"))?;
+    document.cluster =
+        reply.cluster.parse().map_err(|_| Status::internal("the managers returned an invalid cluster ID"))?;
     (document.issued_at, document.expires_at) = dates(&reply);
     (document.ca, document.certificate, document.authority) = (reply.ca, reply.certificate, reply.authority);
     document.told = Some(document.address.ip());
@@ -94,7 +95,7 @@ pub async fn by_token(
     };
     let reply = with_manager(managers, &Arc::new(tls), call).await?;
     let assigned = api::identity::certificate(&reply.certificate).ok().and_then(|own| api::identity::peer(&own));
-    let assigned = assigned.ok_or_else(|| Status::internal("the managers issued a certificate that names no node"))?;
+    let assigned = assigned.ok_or_else(|| Status::internal("the managers issued a certificate without a node ID"))?;
     let mut document = document;
     document.node = Some(assigned.node);
     document.managers = managers.iter().map(ToString::to_string).collect();
@@ -123,7 +124,7 @@ pub async fn bring(document: &Document, key: &NodeKey, projects: Projects) -> Re
     };
     let leave = |mut client: MembershipClient<Channel>| async move { client.depart(DepartRequest::default()).await };
     if let Err(error) = with_manager(&managers, &tls, leave).await {
-        tracing::warn!(reason = error.message(), "the managers do not know that this node does not join");
+        tracing::warn!(reason = error.message(), "failed to notify the managers that the join was canceled");
     }
     let reason = refused.message();
     Err(Status::new(refused.code(), format!("this node has not joined, and keeps its projects: {reason}")))
@@ -170,7 +171,7 @@ impl Cluster {
             return document;
         }
         self.renew(&document).await.unwrap_or_else(|error| {
-            tracing::warn!(reason = error.message(), "this manager's certificate could not be renewed yet");
+            tracing::warn!(reason = error.message(), "failed to renew this manager's certificate after unlocking");
             document
         })
     }

@@ -90,7 +90,7 @@ impl Cluster {
         if !is_sealed {
             let sealed = manager.seal_node_key(self.key().map_err(internal)?.pem.as_bytes()).map_err(internal)?;
             self.files.seal_key(&sealed).map_err(internal)?;
-            tracing::info!("this node's own key is locked with its manager's state");
+            tracing::info!("encrypted the node key with the manager's state key");
         }
         Ok(true)
     }

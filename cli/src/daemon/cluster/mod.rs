@@ -135,7 +135,7 @@ impl Cluster {
         let document = files.document()?;
         // Finish or discard a restore that was interrupted.
         let restored = document.as_ref().map(|document| document.cluster);
-        manager::recovery::settle(data_dir, restored).map_err(failed("take a restored state over"))?;
+        manager::recovery::settle(data_dir, restored).map_err(failed("finish an interrupted restore"))?;
         let cluster = Arc::new(Self {
             local_id,
             data_dir: data_dir.into(),
@@ -169,25 +169,25 @@ impl Cluster {
         if document.role == NodeRole::Worker
             || Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))? != Some(document.cluster)
         {
-            Manager::wipe(&self.data_dir).map_err(failed("forget its cluster"))?;
+            Manager::wipe(&self.data_dir).map_err(failed("remove its previous cluster state"))?;
         }
         // A key that was encrypted with deleted manager state cannot be decrypted, so treat the manager as locked.
         let is_lost = || Ok::<_, Error>(self.files.sealed_key()?.is_some() && !Manager::has_state(&self.data_dir));
         if document.role == NodeRole::Manager
             && (Manager::is_locked(&self.data_dir).map_err(failed("start its manager"))? || is_lost()?)
         {
-            tracing::warn!("this manager is locked: it waits for `orca swarm unlock`; containers go on");
+            tracing::warn!("this manager is locked and waiting for `orca swarm unlock`; containers keep running");
             self.locked.send_replace(true);
             return self.speak(&document);
         }
-        self.open_key(None).map_err(failed("use its key"))?;
+        self.open_key(None).map_err(failed("load its private key"))?;
         self.speak(&document)?;
         if document.role == NodeRole::Worker {
             return Ok(());
         }
         self.run_manager(running, Some(&document)).await?;
         if self.was_cut_off(running) {
-            tracing::warn!("an `orca swarm init` was cut off before anything came of it: run it again");
+            tracing::warn!("a previous `orca swarm init` was interrupted before it took effect: run it again");
             self.forget()?;
             self.forget_place();
             return Ok(());
@@ -294,7 +294,7 @@ impl Cluster {
         self.stop_manager(running).await;
         running.unlock = None;
         self.locked.send_replace(false);
-        Manager::wipe(&self.data_dir).map_err(failed("forget its cluster"))
+        Manager::wipe(&self.data_dir).map_err(failed("remove its cluster state"))
     }
 
     /// Starts serving other nodes on the cluster port.
@@ -303,7 +303,7 @@ impl Cluster {
         let (config, configs) = watch::channel(config);
         let door = Door::of_managers(self.gate.subscribe(), self.locked.subscribe());
         let clients = api::listener::accept("cluster port", vec![listener], configs, port::classify);
-        tracing::info!(address = %document.listen, "listening for nodes of the cluster");
+        tracing::info!(address = %document.listen, "listening for cluster nodes");
         let task = tokio::spawn(port::serve(clients, door, self.images.clone()));
         running.listener = Some(Listener { config, task });
         Ok(())
@@ -355,7 +355,7 @@ fn tower_layer(door: Door) -> impl tower::Layer<Routes, Service = Door> + Clone 
 async fn bind(address: SocketAddr) -> Result<TcpListener, tonic::Status> {
     TcpListener::bind(address).await.map_err(|error| {
         tonic::Status::failed_precondition(format!(
-            "cannot listen at {address} ({error}): choose another address or port with --listen-addr, or stop who has it"
+            "cannot listen on {address} ({error}): choose another address or port with --listen-addr, or stop the process that is using it"
         ))
     })
 }

@@ -72,7 +72,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<
     // No stream limit: a follower forwards the sessions of all its workers over one connection.
     let managers = server().layer(layer).add_routes(Routes::default()).serve_with_incoming(managers);
     if let Err(error) = tokio::try_join!(sort, anonymous, workers, managers) {
-        tracing::error!(%error, "the port for nodes of the cluster is closed");
+        tracing::error!(%error, "the cluster port server failed");
     }
 }
 

@@ -39,18 +39,20 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
     let mut bytes = Vec::new();
     while let Some(RestoreRequest { part }) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part else {
-            return Err(Status::invalid_argument("a restore has one header, and chunks of the backup behind it"));
+            return Err(Status::invalid_argument(
+                "a restore must have exactly one header, followed by the backup chunks",
+            ));
         };
         if bytes.len() + chunk.len() > LONGEST {
-            return Err(Status::resource_exhausted("a backup of more than 4 GiB is not read"));
+            return Err(Status::resource_exhausted("the backup exceeds the maximum size of 4 GiB"));
         }
         bytes.extend(chunk);
     }
     let key: [u8; model::KEPT_KEY_LEN] =
-        header.key.clone().try_into().map_err(|_| Status::invalid_argument("the key of a backup has 32 bytes"))?;
+        header.key.clone().try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
     let opened = tokio::task::spawn_blocking(move || backup::open(bytes.as_slice(), &KeptKey::new(key))).await;
     let opened = opened.map_err(internal)?;
-    let backup = opened.map_err(|error| Status::invalid_argument(format!("the backup cannot be used: {error}")))?;
+    let backup = opened.map_err(|error| Status::invalid_argument(format!("invalid backup: {error}")))?;
     Ok((header, backup))
 }
 
@@ -93,8 +95,7 @@ impl Cluster {
         let alive = if header.force { Vec::new() } else { alive(&backup.state).await? };
         if !alive.is_empty() {
             return Err(Status::failed_precondition(format!(
-                "managers of this cluster are alive ({}): two clusters with one identity would fight over the nodes. Make this \
-                 node join with `orca swarm join`; or stop those managers for good, or give --force",
+                "managers of this cluster are still running ({}): two clusters with the same identity would compete for the nodes. Join this node with `orca swarm join`, stop those managers permanently, or use --force",
                 alive.join(", ")
             )));
         }
@@ -159,8 +160,7 @@ impl Cluster {
         let place = self.place().filter(|place| place.role == NodeRole::Manager);
         let place = place.ok_or_else(|| {
             Status::failed_precondition(
-                "this node is no manager of a cluster, so it has no state to go on with: run --force-new-cluster on one that was, \
-                 or `orca swarm restore` here",
+                "this node is not a cluster manager, so it has no state to recover from: run --force-new-cluster on a former manager, or run `orca swarm restore` on this node",
             )
         })?;
         if *self.locked.borrow() {
@@ -169,15 +169,14 @@ impl Cluster {
         let Some(manager) = &running.manager else { return Ok(place) };
         if manager.store().snapshot().cluster.is_none() {
             return Err(Status::failed_precondition(
-                "this manager has nothing of the cluster's state yet: use another one",
+                "this manager has not received the cluster state yet: use another manager",
             ));
         }
         let is_alone = manager.store().raft().members().len() == 1;
         match if is_alone { None } else { self.working_leader(manager).await } {
             None => Ok(place),
             Some(leader) => Err(Status::failed_precondition(format!(
-                "the cluster has a leader ({leader}), and more than half of its managers reach each other: use `orca node demote` and \
-                 `orca node rm` for those that are lost"
+                "the cluster has a leader ({leader}) and a quorum of managers: remove the lost managers with `orca node demote` and `orca node rm`"
             ))),
         }
     }
@@ -190,7 +189,7 @@ impl Cluster {
         let (leader, works) = match leader {
             Leadership::Leads { .. } => {
                 let proposed = tokio::time::timeout(PROOF, store.propose(Vec::new())).await;
-                ("this one".to_owned(), matches!(proposed, Ok(Ok(_))))
+                ("this node".to_owned(), matches!(proposed, Ok(Ok(_))))
             }
             Leadership::Follows { leader: Some(leader) } => {
                 let proved = tokio::time::timeout(PROOF, self.proves_to_lead(&leader)).await;

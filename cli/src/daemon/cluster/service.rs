@@ -29,7 +29,9 @@ impl SwarmApi {
         F: Future<Output = Result<R, Status>> + Send + 'static,
     {
         let work = tokio::spawn(work(self.cluster.clone()));
-        work.await.map_err(|_| Status::internal("the change broke off; look with `orca info`"))?.map(Response::new)
+        work.await
+            .map_err(|_| Status::internal("the operation was interrupted; check the node's state with `orca info`"))?
+            .map(Response::new)
     }
 }
 

@@ -21,10 +21,10 @@ impl Names {
     pub fn asks(&self, connection: &Extensions) -> String {
         if let Some(Caller { certificate, address }) = connection.get() {
             let name = certificate.as_ref().and_then(api::identity::common_name);
-            return name.unwrap_or_else(|| format!("a certificate without a name from {}", address.ip()));
+            return name.unwrap_or_else(|| format!("unnamed certificate from {}", address.ip()));
         }
         let credentials = connection.get::<UdsConnectInfo>().and_then(|socket| socket.peer_cred);
-        let Some(user) = credentials.map(|credentials| credentials.uid()) else { return "somebody".into() };
+        let Some(user) = credentials.map(|credentials| credentials.uid()) else { return "unknown".into() };
         self.of(user, Instant::now(), || {
             let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
             let host = rustix::system::uname();

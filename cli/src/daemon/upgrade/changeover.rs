@@ -43,13 +43,13 @@ pub fn begin(next: &Path, program: &Path) -> Error {
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
     let source = command.arg0(name).arg("changeover").args([next, program]).args(words).exec();
-    Error::Start { action: "give way to another program", reason: source.to_string() }
+    Error::Start { action: "switch to the new binary", reason: source.to_string() }
 }
 
 /// Runs `orca changeover NEXT PROGRAM DAEMON-ARGUMENTS…`.
 pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(next), Some(program)) = (words.next().map(PathBuf::from), words.next().map(PathBuf::from)) else {
-        eprintln!("orca changeover: it is run by a daemon that is upgraded");
+        eprintln!("orca changeover: this is an internal command that the daemon runs during an upgrade");
         return ExitCode::from(125);
     };
     let words: Vec<OsString> = words.collect();
@@ -68,7 +68,7 @@ pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         }
     };
     let error = command.arg0(std::env::args_os().next().unwrap_or_default()).args(words).exec();
-    eprintln!("orca: cannot start the daemon again: {error}");
+    eprintln!("orca: cannot restart the daemon: {error}");
     ExitCode::FAILURE
 }
 
@@ -76,12 +76,12 @@ pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
 fn install(next: &Path, program: &Path) -> Result<(), String> {
     let renamed = fs::rename(next, program);
     let synced = renamed.and_then(|()| program.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
-    synced.map_err(|error| format!("it cannot get the name {}: {error}", program.display()))
+    synced.map_err(|error| format!("cannot install the new binary at {}: {error}", program.display()))
 }
 
 /// Runs `program` as this node's daemon until it is ready, then stops it.
 fn attempt(program: &Path, words: &[OsString]) -> Result<(), String> {
-    let failed = |error: io::Error| format!("it cannot be tried: {error}");
+    let failed = |error: io::Error| format!("cannot test the new binary: {error}");
     let name = format!("orca-changeover-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).map_err(failed)?;
     let ready = UnixDatagram::bind_addr(&address).map_err(failed)?;
@@ -93,7 +93,7 @@ fn attempt(program: &Path, words: &[OsString]) -> Result<(), String> {
         // Terminating this process must also stop the trial daemon.
         command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
     }
-    let mut daemon = command.spawn().map_err(|error| format!("it does not run: {error}"))?;
+    let mut daemon = command.spawn().map_err(|error| format!("cannot execute the new binary: {error}"))?;
     let last_words = pass_on(&mut daemon);
     let outcome = wait_until_ready(&mut daemon, &ready, &last_words);
     end(&mut daemon).map_err(failed)?;
@@ -111,10 +111,10 @@ fn wait_until_ready(daemon: &mut Child, ready: &UnixDatagram, last_words: &Recei
         }
         if let Ok(Some(status)) = daemon.try_wait() {
             let words = last_words.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-            return Err(if words.is_empty() { format!("it ended with {status}") } else { words });
+            return Err(if words.is_empty() { format!("the new daemon exited with {status}") } else { words });
         }
     }
-    Err(format!("it was not ready within {} s", PATIENCE.as_secs()))
+    Err(format!("the new daemon was not ready within {} s", PATIENCE.as_secs()))
 }
 
 /// Stops the trial daemon with SIGTERM, or with SIGKILL after a timeout.
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(attempt("echo one >&2; echo orca: no disk >&2; exit 3"), "no disk");
         assert!(attempt("exit 3").contains("exit status: 3"));
         assert!(attempt("kill -SEGV $$").contains("signal: 11"));
-        assert!(super::attempt(Path::new("/nowhere"), &[]).unwrap_err().contains("does not run"));
+        assert!(super::attempt(Path::new("/nowhere"), &[]).unwrap_err().contains("cannot execute"));
     }
 
     #[test]

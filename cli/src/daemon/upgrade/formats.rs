@@ -34,9 +34,10 @@ pub fn main() -> ExitCode {
 /// `level`. Returns the binary's release, or the reason why it is incompatible.
 pub async fn check(program: &Path, level: u32) -> Result<String, String> {
     let output = tokio::time::timeout(PATIENCE, ask(program)).await;
-    let output = output.map_err(|_| format!("it says nothing within {} s: is it orca?", PATIENCE.as_secs()))?;
-    let output = output.map_err(|error| format!("it does not run on this machine ({error})"))?;
-    let no_orca = "it does not say what it reads: it is no orca, or one from before programs could take over";
+    let output =
+        output.map_err(|_| format!("the binary did not respond within {} s: is it orca?", PATIENCE.as_secs()))?;
+    let output = output.map_err(|error| format!("cannot execute the binary on this machine ({error})"))?;
+    let no_orca = "the binary does not report its supported formats: it is not orca, or it predates in-place upgrades";
     let text = output.status.success().then(|| String::from_utf8(output.stdout).ok()).flatten().ok_or(no_orca)?;
     compare(&text, own().map(|(name, version)| if name == manager::LOG { (name, level) } else { (name, version) }))?
         .ok_or_else(|| no_orca.to_owned())
@@ -66,7 +67,7 @@ fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Res
         let theirs = read.get(name).copied().unwrap_or(0);
         if theirs < version {
             return Err(format!(
-                "orca {release} reads {name} up to version {theirs}, and this node has version {version}: give a later release"
+                "orca {release} reads {name} up to version {theirs}, but this node has version {version}: use a newer release"
             ));
         }
     }
@@ -96,7 +97,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_no_orca_is_refused() {
-        assert!(check(Path::new("/bin/true"), 1).await.unwrap_err().contains("no orca"));
-        assert!(check(Path::new("/etc/passwd"), 1).await.unwrap_err().contains("does not run"));
+        assert!(check(Path::new("/bin/true"), 1).await.unwrap_err().contains("not orca"));
+        assert!(check(Path::new("/etc/passwd"), 1).await.unwrap_err().contains("cannot execute"));
     }
 }

@@ -54,7 +54,8 @@ pub async fn upgrade(host: &Host, args: UpgradeArgs) -> Result<()> {
     sent.map_err(failed)?;
     let now = settled(host, &before).await?;
     if !now.gone_back.is_empty() {
-        let message = format!("orca {release} did not come up, and orca {} goes on: {}", now.release, now.gone_back);
+        let message =
+            format!("orca {release} failed to start, so orca {} is still running: {}", now.release, now.gone_back);
         return Err(Error::Daemon { message, code: None, missing: false });
     }
     let is_locked = Client::connect(host).await?.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked;
@@ -93,8 +94,8 @@ async fn settled(host: &Host, before: &GetDaemonReply) -> Result<GetDaemonReply>
         }
     };
     tokio::time::timeout(PATIENCE, again).await.map_err(|_| Error::Start {
-        action: "be reached again",
-        reason: format!("it has not answered for {} s; its log says why", PATIENCE.as_secs()),
+        action: "be reached after the upgrade",
+        reason: format!("no response for {} s; see the daemon's log", PATIENCE.as_secs()),
     })
 }
 

@@ -37,10 +37,7 @@ impl DaemonApi {
     pub fn new(program: PathBuf, cluster: Arc<Cluster>, give_way: mpsc::Sender<PathBuf>) -> Self {
         let gone_back = std::env::var(changeover::GONE_BACK).unwrap_or_default();
         if !gone_back.is_empty() {
-            tracing::error!(
-                reason = gone_back,
-                "another program was to take over and did not come up: this one goes on"
-            );
+            tracing::error!(reason = gone_back, "the upgrade was rolled back because the new binary failed to start");
         }
         let (started_at, give_way) = (crate::clock::now(), Mutex::new(give_way));
         Self(Arc::new(Parts { program, cluster, started_at, gone_back, give_way }))
@@ -65,7 +62,7 @@ impl Daemon for DaemonApi {
 
     async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateReply>, Status> {
         let manager = self.0.cluster.manager().await;
-        let manager = manager.ok_or_else(|| Status::failed_precondition("this node has no manager that runs"))?;
+        let manager = manager.ok_or_else(|| Status::failed_precondition("this node has no running manager"))?;
         let state = manager.store().snapshot();
         let (version, level) = (state.version, manager.level());
         let digest = tokio::task::spawn_blocking(move || codec::digest(&state)).await;
@@ -75,19 +72,19 @@ impl Daemon for DaemonApi {
 
     async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeReply>, Status> {
         let give_way = self.0.give_way.try_lock();
-        let give_way = give_way.map_err(|_| Status::failed_precondition("another upgrade is under way"))?;
+        let give_way = give_way.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
         let next = changeover::next_to(&self.0.program);
         let written = receive(&next, request.into_inner()).await;
         let level = self.0.cluster.manager().await.map_or(0, |manager| manager.level());
         let checked = match written {
             Ok(()) => formats::check(&next, level).await.map_err(|reason| {
-                Status::failed_precondition(format!("the program cannot take over, and nothing has changed: {reason}"))
+                Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
             }),
             Err(status) => Err(status),
         };
         match checked {
             Ok(release) => {
-                tracing::info!(release, "giving way to another program; containers go on");
+                tracing::info!(release, "switching to the new binary; containers keep running");
                 // An error means that the daemon is already shutting down.
                 let _ = give_way.send(next).await;
                 Ok(Response::new(UpgradeReply { release }))
@@ -115,7 +112,7 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
     while let Some(UpgradeRequest { chunk }) = chunks.message().await? {
         length += chunk.len() as u64;
         if length > LONGEST {
-            return Err(Status::invalid_argument("a program of more than 1 GiB is not taken"));
+            return Err(Status::invalid_argument("the binary exceeds the maximum size of 1 GiB"));
         }
         file = tokio::task::spawn_blocking(move || file.write_all(&chunk).map(|()| file))
             .await

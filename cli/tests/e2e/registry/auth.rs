@@ -69,7 +69,7 @@ fn a_registry_is_trusted_by_its_ca_and_known_by_password() {
     let certs = trusted.path().join(&registry.address);
     std::fs::create_dir_all(&certs).unwrap();
     std::fs::write(certs.join("ca.crt"), Authority::new().certificate.pem()).unwrap();
-    assert!(node.fails(1, &["pull", &name]).contains("is not trusted: "), "another CA must not do");
+    assert!(node.fails(1, &["pull", &name]).contains("is not trusted: "), "a different CA must not be accepted");
     std::fs::write(certs.join("ca.crt"), authority.certificate.pem()).unwrap();
 
     let run = |args: &[&str], password: &str| {
@@ -153,7 +153,7 @@ fn without_tls_only_the_loopback_and_what_was_said_to_be_insecure() {
         let output = node.orca(&["push", &name]);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.success(), works, "{address}: {error}\n{}", registry.log());
-        assert!(works || error.contains("answers without TLS"), "{error}");
+        assert!(works || error.contains("does not use TLS"), "{error}");
     }
     // For `inspect --remote`, the client contacts the registry directly.
     let name = format!("{OUTSIDE}:5000/box:1");
@@ -230,7 +230,7 @@ fn tokens_are_asked_for_with_the_scopes_that_are_needed() {
     let asked: Vec<String> = tokens.requests().into_iter().map(|request| request.path).collect();
     assert!(asked.iter().any(|path| path.contains("scope=repository%3Ateam%2Fbox%3Apull%2Cpush")), "{asked:?}");
     std::fs::remove_file(config.join("config.json")).unwrap();
-    assert!(run(&["pull", &name]).0, "anybody may pull");
+    assert!(run(&["pull", &name]).0, "anonymous pulls are allowed");
 
     let (ok, said) = run(&["login", "-u", "user", "-p", "secret", &registry.address]);
     assert!(ok && said.contains("Login Succeeded"), "{said}");

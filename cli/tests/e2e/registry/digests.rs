@@ -45,9 +45,9 @@ fn images_are_named_by_the_digest_that_their_registry_has() {
 
     let lock = config(&[file], &["--lock-image-digests"]);
     assert_eq!(lock.matches("image: ").count(), 3, "{lock}");
-    assert!(lock.contains("built: {}"), "as the reference has it: {lock}");
+    assert!(lock.contains("built: {}"), "matches Docker Compose's output: {lock}");
     let lock = node.file("lock.yml", &lock);
-    assert_eq!(config(&[file, lock.to_str().unwrap()], &[]), resolved, "the lock names what is resolved");
+    assert_eq!(config(&[file, lock.to_str().unwrap()], &[]), resolved, "the lock file pins the resolved digests");
 
     let lost = node.file("lost.yml", "services: {a: {image: '127.0.0.1:5000/shop/lost:9'}}");
     let error = node.fails(1, &["compose", "-f", lost.to_str().unwrap(), "config", "--resolve-image-digests"]);

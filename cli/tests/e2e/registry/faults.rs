@@ -58,7 +58,11 @@ fn what_breaks_off_goes_on_where_it_was() {
         .map(super::server::Request::range)
         .skip(1)
         .collect();
-    assert_eq!(asked, [None, Some(100_000), Some(150_000), Some(150_000), Some(200_000)], "of {length}");
+    assert_eq!(
+        asked,
+        [None, Some(100_000), Some(150_000), Some(150_000), Some(200_000)],
+        "the layer has {length} bytes"
+    );
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
     });
     let begin = std::time::Instant::now();
     node.ok(&["pull", &format!("{}/x:1", busy.address)]);
-    assert!(begin.elapsed() >= std::time::Duration::from_secs(1), "Retry-After is to be respected");
+    assert!(begin.elapsed() >= std::time::Duration::from_secs(1), "Retry-After is respected");
     let id = node.ok(&["images", "-q", "--no-trunc", &format!("{}/x:1", busy.address)]);
     node.ok(&["rmi", "-f", id.trim()]);
 
@@ -92,7 +96,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
     };
     let blob = layer.clone();
     refused(
-        "another content",
+        "corrupted blob",
         "digest mismatch",
         Box::new(move |mut response, path| {
             if path.contains(&blob) {
@@ -103,7 +107,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
     );
     let blob = layer.clone();
     refused(
-        "too many bytes",
+        "oversized blob",
         "more bytes than its manifest says",
         Box::new(move |mut response, path| {
             if path.contains(&blob) {
@@ -113,7 +117,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
         }),
     );
     let asked_for_long = refused(
-        "a long wait",
+        "excessive Retry-After",
         "429",
         Box::new(|response, path| {
             if path.contains("manifests") {
@@ -125,7 +129,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
     );
     assert_eq!(asked_for_long.count("GET", "/manifests/"), 1);
     refused(
-        "a huge manifest",
+        "oversized manifest",
         "more than the limit",
         Box::new(|mut response, path| {
             if path.contains("manifests") {
@@ -135,7 +139,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
         }),
     );
     refused(
-        "another digest than it says",
+        "wrong Docker-Content-Digest",
         "digest mismatch",
         Box::new(|response, path| {
             if path.contains("manifests") {
@@ -145,8 +149,8 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
         }),
     );
     refused(
-        "a loop",
-        "there are too many",
+        "redirect loop",
+        "too many redirects",
         Box::new(|response, path| {
             if path.contains("manifests") {
                 Response::new(307, "").with("Location", "/v2/x/manifests/1")
@@ -243,12 +247,12 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
         command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn().unwrap()
     };
     let pulls = [pull(), pull(), pull()];
-    node.wait_for("all of them have begun", || server.count("GET", "/manifests/1") == 3);
-    node.wait_for("a layer is waited for", || server.count("GET", &layers[0]) == 1);
+    node.wait_for("all pulls have started", || server.count("GET", "/manifests/1") == 3);
+    node.wait_for("the first layer is requested", || server.count("GET", &layers[0]) == 1);
     let second = node.data_dir().join("image/blobs/sha256").join(layers[1].trim_start_matches("sha256:"));
-    node.wait_for("the second layer has not waited for the first", || second.exists());
+    node.wait_for("the second layer downloads without waiting for the first", || second.exists());
     node.ok(&["image", "prune", "-af"]);
-    assert!(second.exists(), "a running pull needs it");
+    assert!(second.exists(), "prune keeps a blob that a running pull needs");
     gate.open();
     for pull in pulls {
         let output = pull.wait_with_output().unwrap();
@@ -287,7 +291,7 @@ fn a_layer_is_unpacked_while_the_next_still_comes_and_none_is_pushed_behind_anot
     assert!(pull.wait().unwrap().success());
     assert_eq!(snapshots(), 2);
     let mut push = begin("push");
-    node.wait_for("both layers are on their way", || layers.iter().all(|layer| server.count("HEAD", layer) > 0));
+    node.wait_for("both layer uploads have started", || layers.iter().all(|layer| server.count("HEAD", layer) > 0));
     pushing.open();
     assert!(push.wait().unwrap().success());
 }
@@ -302,7 +306,7 @@ fn what_is_unpacked_leaves_room_on_the_disk() {
     content.tag("1", &image);
     let server = Server::start(&node, move |request| content.answer(request));
     let error = node.fails(1, &["pull", &format!("{}/x:1", server.address)]);
-    assert!(error.contains("its disk is full but for the last 1 MiB"), "{error}");
+    assert!(error.contains("the disk is full (the last 1 MiB"), "{error}");
     has_nothing(&node);
     assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
 }
@@ -322,11 +326,11 @@ fn an_abandoned_pull_leaves_nothing_and_a_daemon_that_dies_neither() {
     let name = format!("{}/x:1", server.address);
     let begin = || node.orca_command(&["pull", &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
     let mut given_up = begin();
-    node.wait_for("the pull waits", || server.count("GET", &layer) == 1);
+    node.wait_for("the pull is blocked on the layer", || server.count("GET", &layer) == 1);
     given_up.kill().unwrap();
     given_up.wait().unwrap();
     let mut pull = begin();
-    node.wait_for("another one begins", || server.count("GET", "/manifests/1") == 2);
+    node.wait_for("the second pull has started", || server.count("GET", "/manifests/1") == 2);
     node.kill_daemon();
     assert!(!pull.wait().unwrap().success());
     gate.open();

@@ -91,7 +91,10 @@ fn lists_are_made_pushed_and_copied() {
     let pushed = ok(&node, &["manifest", "push", "--purge", &list]);
     assert!(pushed.contains(&format!("Pushed ref {}@sha256:", registry.name("team/app"))), "{pushed}");
     assert_eq!(serde_json::from_str::<Value>(&raw(&node, &list)).unwrap(), shown);
-    assert!(fails(&node, &["manifest", "rm", &list]).contains("o such manifest list"), "it was forgotten");
+    assert!(
+        fails(&node, &["manifest", "rm", &list]).contains("o such manifest list"),
+        "--purge removed the local list"
+    );
     let remote = ok(&node, &["manifest", "inspect", &list]);
     assert_eq!(serde_json::from_str::<Value>(&remote).unwrap(), shown);
     let verbose: Value = serde_json::from_str(&ok(&node, &["manifest", "inspect", "-v", &list])).unwrap();
@@ -115,7 +118,9 @@ fn lists_are_made_pushed_and_copied() {
     goes_round(&node, &other, &list, digest);
 
     assert!(fails(&node, &["image", "copy", &registry.name("none"), &copy]).contains("not found"));
-    assert!(fails(&node, &["image", "copy", &list, &format!("{}@{digest}", other.name("x"))]).contains("name a tag"));
+    assert!(
+        fails(&node, &["image", "copy", &list, &format!("{}@{digest}", other.name("x"))]).contains("specify a tag")
+    );
     let within = fails(&node, &["manifest", "create", &registry.name("x"), &list]);
     assert!(within.contains("is a manifest list"), "{within}");
     assert!(fails(&node, &["manifest", "push", &registry.name("x")]).contains("o such manifest list"));

@@ -54,7 +54,7 @@ impl Registry {
         // Any response counts, including the rejection of a request without TLS.
         let curl = ["-s", "--max-time", "5", "-o", "/dev/null", &format!("http://{address}/")];
         let ready = || node.host_command("curl").args(curl).status().unwrap().success();
-        node.wait_for("the registry answers", ready);
+        node.wait_for("the registry responds", ready);
         registry
     }
 

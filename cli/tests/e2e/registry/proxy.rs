@@ -97,7 +97,7 @@ fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
         secure.contains("CONNECT secure.test:5002 HTTP/1.1") && secure.to_lowercase().contains(&by_ann),
         "{secure}"
     );
-    assert!(!secure.contains("/v2/"), "what is in the tunnel the proxy doesn't see: {secure}");
+    assert!(!secure.contains("/v2/"), "the proxy cannot see requests inside the tunnel: {secure}");
     let error = node.fails(1, &["pull", "direct.test/a:1"]);
     assert!(error.contains("direct.test") && told("direct.test").is_empty(), "{error}");
 }

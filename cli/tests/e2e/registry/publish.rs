@@ -120,7 +120,7 @@ fn what_must_not_go_or_come_is_refused() {
     let error = |output: Output| String::from_utf8_lossy(&output.stderr).into_owned();
     let bind = "services: {a: {image: busybox, command: sleep 1000, init: true, volumes: ['./data:/data']}}";
     let said = error(publish(bind, &[]));
-    assert!(said.contains("app/data") && said.contains("cancelled"), "nobody said yes: {said}");
+    assert!(said.contains("app/data") && said.contains("cancelled"), "the prompt was not confirmed: {said}");
     let said = error(publish("services: {a: {image: busybox, labels: {DB_PASSWORD: correct-horse}}}", &[]));
     assert!(said.contains("compose.yml:1: password or key") && said.contains("cancelled"), "{said}");
     let said = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));

@@ -16,7 +16,7 @@ impl Served {
         let served = Self(command.stdin(Stdio::null()).stderr(log).spawn().unwrap());
         let scheme = if more.is_empty() { "http" } else { "https" };
         let ask = ["-sk", "--max-time", "5", "-o", "/dev/null", &format!("{scheme}://{address}/v2/")];
-        node.wait_for("the registry answers", || node.host_command("curl").args(ask).status().unwrap().success());
+        node.wait_for("the registry responds", || node.host_command("curl").args(ask).status().unwrap().success());
         served
     }
 }
@@ -131,7 +131,7 @@ fn steps_are_taken_over_and_images_looked_at_where_they_are() {
     let registry = format!("type=registry,ref={ADDRESS}/cache/app:max,mode=max");
     assert!(works(&build(&["--cache-to", &registry, "--cache-to", "type=local,dest=kept,mode=max"])));
     let id = node.ok(&["images", "-q", "--no-trunc", "app"]);
-    assert!(!node.ok(&["images", "-a"]).contains("cache/app"), "it is no image of the node");
+    assert!(!node.ok(&["images", "-a"]).contains("cache/app"), "the exported cache is not a local image");
     orca(&["tag", "app", &format!("{ADDRESS}/team/app:1")]);
     orca(&["push", "-q", &format!("{ADDRESS}/team/app:1")]);
     node.ok(&["rmi", &format!("{ADDRESS}/team/app:1")]);

@@ -38,7 +38,7 @@ fn what_is_pushed_is_pulled_by_others_and_back() {
     let seen: Value = serde_json::from_str(&seen).unwrap();
     assert_eq!(seen["Digest"], digest);
     let raw = node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")]);
-    assert!(raw.contains("layer.v1.tar+gzip"), "layers go compressed: {raw}");
+    assert!(raw.contains("layer.v1.tar+gzip"), "layers are pushed compressed: {raw}");
     let copy = format!("oci:{}", node.files().join("copy").display());
     node.in_host(&["skopeo", "copy", "-q", "--src-tls-verify=false", &format!("docker://{name}"), &copy]);
 

@@ -141,7 +141,7 @@ fn git_sources_get_no_host_files_or_credentials() {
     let add = |source: &str| format!("FROM scratch\nADD {source} /\n");
 
     build(node, &add("git://127.0.0.1/shop.git#main:deploy"), &[]).unwrap();
-    assert_rejected(node, &add("git://127.0.0.1/shop.git#main:link"), "leads out of it");
+    assert_rejected(node, &add("git://127.0.0.1/shop.git#main:link"), "is outside the repository");
     assert_rejected(node, &add("git://127.0.0.1/shop.git#--upload-pack=id"), "cannot be fetched");
     assert_rejected(node, &add("git@127.0.0.1:private.git"), "add --ssh default");
 

@@ -154,7 +154,7 @@ fn generated_images_cannot_touch_the_host() {
         let run = [&["run", "-d", "--name", "box"][..], &case.flags, &[&image, "/bin/sh", "-c", &script]].concat();
         let (started, mut output) = attempt(&node, &run);
         if started {
-            node.wait_for("the first process has attacked", || {
+            node.wait_for("the container has run the attack or exited", || {
                 attempt(&node, &["logs", "box"]).1.contains("attacked")
                     || node.ok(&["inspect", "-f", "{{.State.Running}}", "box"]) == "false\n"
             });

@@ -66,7 +66,7 @@ impl HostileNode {
         let identity = Identity { ca: text("ca"), cert: text("certificate"), key: read("key.pem") };
         let mut config = identity.server(Clients::All).unwrap();
         config.alpn_protocols.clear();
-        let listener = Arc::new(host.on_its_network(|| TcpListener::bind("0.0.0.0:2377").unwrap()));
+        let listener = Arc::new(host.in_netns(|| TcpListener::bind("0.0.0.0:2377").unwrap()));
         let server = Self { listener: Arc::clone(&listener), requests: Arc::default() };
         let (config, seen) = (Arc::new(config), Arc::clone(&server.requests));
         std::thread::spawn(move || {
@@ -144,14 +144,14 @@ fn worker_cannot_decide_what_a_tag_means() {
     assert_eq!(run(&cluster, "late", "127.0.0.1:5005/late:1"), "late");
     let requests = hostile.requests();
     assert!(requests.iter().any(|line| line.starts_with("GET /v2/late/manifests/")), "{requests:?}");
-    assert!(requests.iter().all(|line| line.contains("/sha256:")), "a worker is asked by digest only: {requests:?}");
+    assert!(requests.iter().all(|line| line.contains("/sha256:")), "a worker is queried by digest only: {requests:?}");
 
     // An impostor presents a worker's certificate at a manager's address.
     cluster.stop_daemon(2);
     let (impostor, manager) = (HostileNode::start(cluster.host(2), cluster.host(3)), cluster.host(1));
-    assert!(manager.fails(&["pull", "registry.orca/app:1"]).contains("no manager knows it"));
+    assert!(manager.fails(&["pull", "registry.orca/app:1"]).contains("no manager has this image"));
     let rejected = format!("{}:2377 is not trusted", cluster.host(2).address());
-    cluster.wait_for("the manager logs the rejected certificate", || manager.logged().contains(&rejected));
+    cluster.wait_for("the manager logs the rejected certificate", || manager.daemon_log().contains(&rejected));
     assert_eq!(impostor.requests(), Vec::<String>::new());
 
     // Without a quorum, the cleanup would wait for timeouts.
@@ -185,7 +185,7 @@ fn only_an_explicit_copy_makes_a_workers_image_available(cluster: &Cluster, dir:
 
 fn worker_cannot_publish_or_list_names(cluster: &Cluster) {
     let (manager, other_manager, worker) = (cluster.host(1), cluster.host(2), cluster.host(3));
-    assert!(worker.fails(&["push", "registry.orca/app:1"]).contains("push at one of them"));
+    assert!(worker.fails(&["push", "registry.orca/app:1"]).contains("push from a manager"));
     let status = |from: &Host, method: &str, path: &str| ask(from, manager, path, &["-X", method])[..3].to_owned();
     assert_eq!(status(worker, "GET", ""), "200");
     let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::of(b""));

@@ -9,7 +9,7 @@ use api::swarm::membership_client::MembershipClient;
 use tokio::task::JoinSet;
 
 use crate::cluster::{node_ls, start};
-use crate::hosts::PATIENCE;
+use crate::hosts::TIMEOUT;
 use crate::support::Node;
 
 /// A child process that is killed on drop.
@@ -58,14 +58,14 @@ fn nodes_join_during_floods_from_their_own_address() {
     assert!(metrics.contains("process_open_fds"), "{metrics}");
 
     // Thousands of connections were evicted, and each listener logged that at most every 10 s.
-    let log = cluster.host(1).logged();
+    let log = cluster.host(1).daemon_log();
     let evictions: Vec<&str> = log.lines().filter(|line| line.contains("too many connections")).collect();
     for listener in ["cluster port", "metrics"] {
         assert!(evictions.iter().any(|line| line.contains(listener)), "{log}");
     }
     assert!(evictions.len() < 50, "{log}");
 
-    cluster.host(2).on_its_network(|| {
+    cluster.host(2).in_netns(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let manager = format!("{address}:2377").parse().unwrap();
         runtime.block_on(connect_at_once(&token, manager));
@@ -81,7 +81,7 @@ async fn connect_at_once(token: &str, manager: std::net::SocketAddr) {
     for _ in 0..500 {
         let config = config.clone();
         calls.spawn(async move {
-            let channel = api::remote::connect_manager(manager, config, PATIENCE).await.unwrap();
+            let channel = api::remote::connect_manager(manager, config, TIMEOUT).await.unwrap();
             MembershipClient::new(channel).issue(IssueRequest::default()).await.unwrap_err()
         });
     }
@@ -102,7 +102,7 @@ fn a_user_logs_in_to_the_registry_during_floods() {
         let output = node.host_command("curl").args(args).arg("http://127.0.0.1:5000/v2/").output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     };
-    node.wait_for("the registry answers", || status("127.0.0.1", "ana:wrong") == "401");
+    node.wait_for("the registry responds", || status("127.0.0.1", "ana:wrong") == "401");
     let floods = [("partial-header:5000", "oldest closed"), ("silent:5000", "oldest closed"), ("guess:5000", "sent")];
     let _flood = flood(node.host_command("python3"), "127.0.0.1", &floods);
     assert_eq!(status("127.0.0.2", "ana:secret"), "200", "a first login from another address");

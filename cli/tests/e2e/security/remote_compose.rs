@@ -36,7 +36,7 @@ fn text(output: &Output) -> String {
 fn refused(served: &Served, args: &str) -> String {
     let output = orca(served, args).output().unwrap();
     let said = text(&output);
-    assert!(!output.status.success() && said.contains("there is no terminal to ask on"), "{args}: {said}");
+    assert!(!output.status.success() && said.contains("standard input is not a terminal"), "{args}: {said}");
     assert!(!said.contains("canary"), "{args}: {said}");
     said
 }

@@ -17,7 +17,7 @@ use tonic::{Code, Status, Streaming};
 use crate::cluster::{start, with_busybox};
 use crate::cluster_identity::state;
 use crate::cluster_managers::identity;
-use crate::hosts::{Cluster, Host, PATIENCE};
+use crate::hosts::{Cluster, Host, TIMEOUT};
 
 /// Returns the node ID that a host currently uses. `.Swarm.NodeID` is empty outside a cluster.
 fn node_id(host: &Host) -> NodeId {
@@ -30,7 +30,7 @@ fn run(host: &Host, command: &str) -> String {
 
 #[track_caller]
 fn assert_refused<T>(result: Result<T, Status>, code: Code, reason: &str) {
-    let Err(status) = result else { panic!("not refused: {reason}") };
+    let Err(status) = result else { panic!("the request was not rejected: {reason}") };
     assert!(status.code() == code && status.message().contains(reason), "{status}");
 }
 
@@ -58,7 +58,7 @@ impl Session {
 
     async fn assignments(&mut self) -> Result<AssignmentsDiff, Status> {
         loop {
-            let message = tokio::time::timeout(PATIENCE, self.incoming.message()).await.unwrap()?;
+            let message = tokio::time::timeout(TIMEOUT, self.incoming.message()).await.unwrap()?;
             if let Some(FromManager::Assignments(assignments)) = message.unwrap().message {
                 return Ok(assignments.diff.unwrap().try_into().unwrap());
             }
@@ -84,12 +84,12 @@ fn a_workers_certificate_and_token_give_only_its_own_tasks() {
         run(manager, &format!("service create -q --name {name} {flags} busybox sleep 600"));
     }
     cluster.kill_daemon(3);
-    cluster.host(3).on_its_network(|| {
+    cluster.host(3).in_netns(|| {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let address: SocketAddr = format!("{}:2377", cluster.host(1).address()).parse().unwrap();
             join_assigns_the_id(&token, address, victim).await;
             let tls = identity(cluster.host(3)).client().unwrap().into();
-            let channel = api::remote::connect_manager(address, tls, PATIENCE).await.unwrap();
+            let channel = api::remote::connect_manager(address, tls, TIMEOUT).await.unwrap();
             requests_are_bounded(&cluster, &channel, attacker, victim).await;
             let mut session = false_reports_are_ignored(&cluster, &channel, attacker).await;
             run(cluster.host(1), &format!("node rm --force {attacker}"));
@@ -127,7 +127,7 @@ fn rejoin_is_a_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
 async fn join_assigns_the_id(token: &str, manager: SocketAddr, victim: NodeId) {
     let (token, key): (model::JoinToken, _) = (token.parse().unwrap(), NodeKey::generate().unwrap());
     let tls = api::tls::stranger(token.digest).unwrap().into();
-    let mut client = MembershipClient::new(api::remote::connect_manager(manager, tls, PATIENCE).await.unwrap());
+    let mut client = MembershipClient::new(api::remote::connect_manager(manager, tls, TIMEOUT).await.unwrap());
     let request = IssueRequest {
         secret: token.secret.reveal().to_vec(),
         node: victim.to_string(),
@@ -156,12 +156,16 @@ async fn requests_are_bounded(cluster: &Cluster, channel: &Channel, attacker: No
     let same_endpoint = in_mesh(MeshEnd { key: MeshKey::new([1; 32]), ..end });
     assert_refused(open(same_endpoint).await, Code::FailedPrecondition, "is in use by node");
     let same_key = in_mesh(MeshEnd { address: [10, 77, 0, 3].into(), images: None, ..end });
-    assert_refused(open(same_key).await, Code::AlreadyExists, "has the key of node");
+    assert_refused(open(same_key).await, Code::AlreadyExists, "has the same WireGuard key as node");
 
     let huge = IssueRequest { address: "x".repeat(100 << 10), ..IssueRequest::default() };
     assert_refused(MembershipClient::new(channel.clone()).issue(huge).await, Code::ResourceExhausted, "larger than");
     let guess = tokio_stream::once(Piece { data: vec![0; api::carried::TICKET] });
-    assert_refused(DispatcherClient::new(channel.clone()).carry(guess).await, Code::NotFound, "nobody waits");
+    assert_refused(
+        DispatcherClient::new(channel.clone()).carry(guess).await,
+        Code::NotFound,
+        "unknown or expired tunnel ticket",
+    );
     // Open streams that never send their ticket. The first response is for the stream that exceeds the limit.
     let silent = (0..65).map(|_| {
         let mut client = DispatcherClient::new(channel.clone());

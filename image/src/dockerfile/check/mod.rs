@@ -45,7 +45,7 @@ impl Checks {
                 ("experimental", _) => {}
                 _ => {
                     return Err(format!(
-                        "invalid check option {option:?}: skip=RULE,RULE, skip=all and error=true are"
+                        "invalid check option {option:?}: expected skip=RULE,RULE, skip=all or error=true"
                     ));
                 }
             }

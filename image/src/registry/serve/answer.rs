@@ -57,13 +57,13 @@ pub fn document(status: StatusCode, value: &serde_json::Value) -> Answer {
 /// Builds the error response for a path that matches no route.
 pub fn unrouted(why: Unrouted) -> Answer {
     match why {
-        Unrouted::Unknown => refusal(StatusCode::NOT_FOUND, "UNSUPPORTED", "there is nothing at this path"),
+        Unrouted::Unknown => refusal(StatusCode::NOT_FOUND, "UNSUPPORTED", "unknown API path"),
         Unrouted::Name => refusal(StatusCode::BAD_REQUEST, "NAME_INVALID", "invalid repository name"),
         Unrouted::Digest => {
-            let message = "the digest is not sha256:<64 lower-case hex digits>, the only kind supported";
+            let message = "invalid digest: only sha256:<64 lower-case hex digits> is supported";
             refusal(StatusCode::BAD_REQUEST, "DIGEST_INVALID", message)
         }
-        Unrouted::Tag => refusal(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "that is no tag"),
+        Unrouted::Tag => refusal(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "invalid tag"),
     }
 }
 
@@ -106,7 +106,8 @@ pub fn blob(method: &Method, headers: &HeaderMap, file: File, size: u64, digest:
     let range = headers.get(header::RANGE).and_then(|range| range.to_str().ok());
     let answer = match route::part(range, size) {
         Part::Unsatisfiable => {
-            let answer = refusal(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the blob has no such bytes");
+            let answer =
+                refusal(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the requested range is outside the blob");
             return with(answer, CONTENT_RANGE, &format!("bytes */{size}"));
         }
         Part::Whole => with(body(method, file, 0, size), CONTENT_LENGTH, &size.to_string()),

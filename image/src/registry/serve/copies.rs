@@ -119,7 +119,7 @@ impl Copies {
                     answer::bare(StatusCode::CREATED)
                 })
             }
-            _ => Err(answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "that cannot be done here")),
+            _ => Err(answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "method not allowed")),
         };
         done.unwrap_or_else(|refused| refused)
     }

@@ -7,7 +7,7 @@
 //! - [`copies`]: serves a node's images to CLI commands, and accepts pushes from them
 //! - [`hosted`]: a full registry
 
-#![allow(clippy::result_large_err, reason = "an answer that refuses is no larger than another")]
+#![allow(clippy::result_large_err, reason = "error responses have the same size as successful ones")]
 
 pub mod answer;
 pub mod copies;
@@ -51,6 +51,6 @@ where
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(BUFFER_BYTES);
     if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "a connection of somebody who wants images broke off");
+        tracing::debug!(%error, "registry client connection failed");
     }
 }

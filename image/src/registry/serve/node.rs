@@ -57,7 +57,7 @@ impl NodeImages {
         headers: HeaderMap,
     ) -> Answer {
         if method != Method::GET && method != Method::HEAD {
-            let message = "nodes only read each other's images";
+            let message = "a node's images are read-only for other nodes";
             return answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message);
         }
         let route = match route::parse(path) {
@@ -77,7 +77,7 @@ impl NodeImages {
                 format!("{}/{name}:{tag}", domain.replace("%3A", ":")).parse::<Reference>().ok()
             }
             Route::Manifest { reference: Wanted::Tag(_), .. } => {
-                let message = "only managers ask other nodes what names mean";
+                let message = "only managers may resolve tags on other nodes";
                 return answer::refusal(StatusCode::FORBIDDEN, "DENIED", message);
             }
             _ => None,

@@ -173,7 +173,7 @@ impl Uploads {
         match kept {
             Ok(Ok(actual)) if actual == expected => Ok(created(name, &expected)),
             Ok(Ok(actual)) => {
-                let message = format!("what came is {actual}, not {expected}");
+                let message = format!("digest mismatch: expected {expected}, got {actual}");
                 Err(answer::refusal(StatusCode::BAD_REQUEST, "DIGEST_INVALID", &message))
             }
             Ok(Err(error)) => Err((self.failed)(&error)),
@@ -194,7 +194,7 @@ impl Uploads {
         let begins =
             begins.map(|range| range.trim_start_matches("bytes ").split('-').next().unwrap_or_default().parse());
         if begins.is_some_and(|begins| begins != Ok(upload.size())) {
-            let message = "the chunk does not begin where the one before has ended";
+            let message = "the chunk does not start at the end of the previous chunk";
             let refused = answer::refusal(StatusCode::RANGE_NOT_SATISFIABLE, "BLOB_UPLOAD_INVALID", message);
             return Err(at(refused, name, id, upload.size()));
         }
@@ -235,9 +235,9 @@ async fn receive(body: Incoming, mut writer: BlobWriter) -> Result<(BlobWriter, 
 async fn pass_on(mut body: Incoming, pieces: mpsc::Sender<Bytes>) -> Result<(), String> {
     loop {
         match tokio::time::timeout(PATIENCE, body.frame()).await {
-            Err(_) => return Err(format!("nothing came for {} s", PATIENCE.as_secs())),
+            Err(_) => return Err(format!("no data received for {} s", PATIENCE.as_secs())),
             Ok(None) => return Ok(()),
-            Ok(Some(Err(error))) => return Err(format!("the upload broke off: {error}")),
+            Ok(Some(Err(error))) => return Err(format!("the upload was interrupted: {error}")),
             Ok(Some(Ok(frame))) => {
                 let Ok(piece) = frame.into_data() else { continue };
                 // The channel is closed only if the disk write failed. The writer task reports that error.
@@ -262,7 +262,7 @@ pub fn created(name: &str, digest: &Digest) -> Answer {
 }
 
 fn unknown() -> Answer {
-    answer::refusal(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "there is no such upload: begin it anew")
+    answer::refusal(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "unknown upload: start a new one")
 }
 
 /// Parses the `digest` query parameter.
@@ -271,7 +271,11 @@ fn unknown() -> Answer {
 /// Returns a 400 response if the parameter is missing or invalid.
 pub fn digest(query: Option<&str>) -> Result<Digest, Answer> {
     let Some(text) = route::parameter(query, "digest") else {
-        return Err(answer::refusal(StatusCode::BAD_REQUEST, "DIGEST_INVALID", "an upload ends with its digest"));
+        return Err(answer::refusal(
+            StatusCode::BAD_REQUEST,
+            "DIGEST_INVALID",
+            "the digest parameter is required to complete an upload",
+        ));
     };
     let text = text.replace("%3A", ":").replace("%3a", ":");
     text.parse().map_err(|_| answer::unrouted(route::Unrouted::Digest))

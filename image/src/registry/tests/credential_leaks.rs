@@ -135,7 +135,7 @@ async fn https_registry_cannot_name_a_plain_http_token_service() {
         Auth::new(Some(password())).answer(&http, &url, &headers, "").await
     };
     let error = answer("https://10.0.0.2/v2/", tokens.address.to_string()).await.unwrap_err();
-    assert!(matches!(error, Error::Redirect { reason: "it leads from https to http", .. }), "{error}");
+    assert!(matches!(error, Error::Redirect { reason: "it downgrades from https to http", .. }), "{error}");
     let error = answer("https://10.0.0.1/v2/", "tokens.invalid".into()).await.unwrap_err();
     assert!(matches!(error, Error::PlainRealm { .. }), "{error}");
     assert!(tokens.requests().is_empty());
@@ -154,7 +154,9 @@ async fn upload_location_on_another_host_gets_no_credentials() {
     let registry = private(move |_| response(202, &location, b""));
     let repository = Registries::new(settings()).single(&place(&registry, password())).unwrap();
     let blob = Descriptor::new("", Digest::of(b""), 0);
-    let Upload::To(url) = repository.begin(&blob.digest, None).await.unwrap() else { panic!("no upload began") };
+    let Upload::To(url) = repository.begin(&blob.digest, None).await.unwrap() else {
+        panic!("the upload did not start")
+    };
     repository.put_blob(&url, &blob, 0, empty()).await.unwrap();
     assert!(repository.progress(&url, 1).await.is_none());
     repository.cancel(&url).await;
@@ -170,7 +172,7 @@ async fn link_header_to_another_host_is_not_followed() {
     let registry = private(move |_| response(200, &link, br#"{"tags":["1"]}"#));
     let repository = Registries::new(settings()).single(&place(&registry, password())).unwrap();
     let error = repository.tags().await.unwrap_err().to_string();
-    assert!(error.contains("goes on elsewhere") && thief.requests().is_empty(), "{error}");
+    assert!(error.contains("is on another host") && thief.requests().is_empty(), "{error}");
 }
 
 /// Regression test for containerd CVE-2020-15157.

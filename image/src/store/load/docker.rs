@@ -49,7 +49,7 @@ pub(crate) fn images(files: &Files, platform: Option<&Platform>) -> Result<Vec<C
 
 fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Result<Candidate> {
     let file = |name: &str| -> Result<&Ingested> {
-        files.find(name).ok_or_else(|| Error::archive(format!("manifest.json names {name}, which it doesn't have")))
+        files.find(name).ok_or_else(|| Error::archive(format!("manifest.json references {name}, which is missing")))
     };
     let config_file = file(&saved.config)?;
     // The config file is usually named after its digest. If the name is a digest, it must match.

@@ -33,7 +33,7 @@ pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
     let marker: Marker = parse_json("oci-layout", bytes)?;
     if marker.image_layout_version != VERSION {
         let version = marker.image_layout_version;
-        return Err(Error::archive(format!("its layout is of version {version:?}: this release reads {VERSION}")));
+        return Err(Error::archive(format!("unsupported OCI layout version {version:?}: expected {VERSION}")));
     }
     Ok(())
 }
@@ -92,7 +92,7 @@ fn name(descriptor: &Descriptor) -> Result<Option<Reference>> {
 /// index lists but the archive lacks are included, so that errors can name their platforms.
 fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Vec<Descriptor>) -> Result<()> {
     if leaves.len() >= MANIFEST_LIMIT || depth > NESTING_LIMIT {
-        return Err(Error::archive("its indexes nest too deep or have too many manifests"));
+        return Err(Error::archive("its indexes are nested too deeply or list too many manifests"));
     }
     if descriptor.is_attestation() {
         return Ok(());
@@ -123,7 +123,7 @@ fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platfor
         let manifest = Manifest::parse(&format!("manifest {}", leaf.digest), &bytes)?;
         if !manifest.is_image() {
             return Err(Error::archive(format!(
-                "manifest {} is no image: its config is {:?}",
+                "manifest {} is not an image: its config has media type {:?}",
                 leaf.digest, manifest.config.media_type
             )));
         }

@@ -77,7 +77,7 @@ mod tests {
         let digest = store.save_built(&images, &names, &mut archive).unwrap();
         let index = Index::parse("the index", &store.document(&digest).unwrap()).unwrap();
         assert_eq!(index.manifests.len(), 2);
-        assert_eq!(store.list().unwrap(), [], "none is an image of the node");
+        assert_eq!(store.list().unwrap(), [], "saving must not add images to the store");
         for (image, platform) in images.iter().zip(["linux/amd64", "linux/arm64"]) {
             let other = Store::open(&dir.path().join(platform.replace('/', "-"))).unwrap();
             let loaded = other.load(&archive[..], &platform.parse::<Platform>().unwrap(), 1).unwrap();

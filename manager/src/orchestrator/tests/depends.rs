@@ -36,14 +36,14 @@ fn hopeless(what: &str) -> Verdict {
 #[test]
 fn started() {
     let mut world = app(dependency(DependencyCondition::ServiceStarted));
-    assert_eq!(world.task("web").desired, TaskState::Ready, "it may be made ready meanwhile");
+    assert_eq!(world.task("web").desired, TaskState::Ready, "the task may be prepared while it waits");
     assert_eq!(judged(&world), waiting("waiting for db to start"));
     world.run(&world.task("db"), Health::Starting);
     assert!(judged(&world).is_met());
     world.settle();
     assert_eq!(world.task("web").desired, TaskState::Running);
     world.end(&world.task("db"), TaskState::Complete, 0);
-    assert!(judged(&world).is_met(), "it has started");
+    assert!(judged(&world).is_met(), "a dependency that has exited still counts as started");
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn healthy() {
     let mut world = app(dependency(DependencyCondition::ServiceHealthy));
     assert_eq!(judged(&world), waiting("waiting for db to start"));
     world.end(&world.task("db"), TaskState::Running, 1);
-    assert_eq!(judged(&world), waiting("waiting for db to start"), "it is about to run again");
+    assert_eq!(judged(&world), waiting("waiting for db to start"), "the container is about to restart");
     for (health, expected) in [
         (Health::Starting, waiting("waiting for db to be healthy")),
         (Health::Unhealthy, hopeless("db is unhealthy")),
@@ -66,7 +66,7 @@ fn healthy() {
     world.end(&world.task("db"), TaskState::Failed, 3);
     assert_eq!(judged(&world), hopeless("db exited with code 3"));
     world.settle();
-    assert_eq!(world.task("web").desired, TaskState::Running, "what has begun goes on");
+    assert_eq!(world.task("web").desired, TaskState::Running, "a started task keeps running");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn completed() {
     lost.report(&lost.task("db"), TaskState::Failed, |status| {
         (status.error, status.container) = (Some("its disk is full".into()), None);
     });
-    assert_eq!(judged(&lost), hopeless("db has ended: its disk is full"));
+    assert_eq!(judged(&lost), hopeless("db terminated: its disk is full"));
     world.end(&world.task("db"), TaskState::Complete, 0);
     assert!(judged(&world).is_met());
 }
@@ -91,7 +91,7 @@ fn completed() {
 fn refused() {
     let mut world = app(dependency(DependencyCondition::ServiceStarted));
     world.report(&world.task("db"), TaskState::Rejected, |status| status.error = Some("no such image: x".into()));
-    assert_eq!(judged(&world), hopeless("db was refused by its node: no such image: x"));
+    assert_eq!(judged(&world), hopeless("db was rejected by its node: no such image: x"));
     world.settle();
     assert_eq!(world.task("web").desired, TaskState::Ready);
 }
@@ -100,7 +100,7 @@ fn refused() {
 fn not_required() {
     let optional = Dependency { required: false, ..dependency(DependencyCondition::ServiceHealthy) };
     let mut world = app(optional);
-    assert_eq!(judged(&world), waiting("waiting for db to start"), "there is still hope");
+    assert_eq!(judged(&world), waiting("waiting for db to start"), "the dependency may still become healthy");
     world.end(&world.task("db"), TaskState::Failed, 1);
     assert!(judged(&world).is_met());
 }
@@ -188,7 +188,7 @@ fn migrating(update: UpdateConfig) -> World {
             world.finish();
         }
     }
-    assert_eq!(images(&world), ["one"; 3], "nobody gives way to what cannot begin yet");
+    assert_eq!(images(&world), ["one"; 3], "old tasks keep running until their replacements can start");
     world
 }
 
@@ -260,7 +260,7 @@ fn a_migration_has_failed_when_it_is_not_run_again_any_more() {
         assert_eq!(states, [state; 2], "{restarts} of at most {most:?}");
         world.report(&task, TaskState::Complete, |status| status.container.as_mut().unwrap().exit_code = Some(0));
         world.finish();
-        assert_eq!(images(&world), [image; 3], "nothing goes out after it was told that the release has failed");
+        assert_eq!(images(&world), [image; 3], "no tasks are updated after the update was reported as failed");
     }
 }
 
@@ -289,7 +289,7 @@ fn a_job_that_is_tried_without_end_stops_the_release_for_good() {
     assert!(update.message.ends_with("migrate exited with code 3"), "{}", update.message);
     world.end(&task, TaskState::Complete, 0);
     world.finish();
-    assert_eq!(images(&world), ["one"; 3], "what was ready stays so");
+    assert_eq!(images(&world), ["one"; 3], "prepared tasks do not start while the update is paused");
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn a_release_whose_migration_was_taken_back_does_not_go_out_without_it() {
     world.finish();
     let update = world.service("web").update.clone().unwrap();
     assert_eq!((update.state, images(&world)), (UpdateState::Paused, vec!["one".to_owned(); 3]));
-    assert!(update.message.ends_with("the update of migrate was taken back"), "{}", update.message);
+    assert!(update.message.ends_with("the update of migrate was rolled back"), "{}", update.message);
 }
 
 #[test]

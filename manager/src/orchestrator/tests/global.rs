@@ -18,7 +18,7 @@ fn places(world: &World) -> BTreeSet<NodeId> {
     let serving = world.live("web").into_iter().filter(|task| task.status.serves());
     let nodes: Vec<NodeId> = serving.filter_map(|task| task.node).collect();
     let places: BTreeSet<NodeId> = nodes.iter().copied().collect();
-    assert_eq!(places.len(), nodes.len(), "two on one node");
+    assert_eq!(places.len(), nodes.len(), "two tasks on one node");
     places
 }
 
@@ -40,7 +40,7 @@ fn nodes_that_join_get_one_and_drained_ones_lose_theirs() {
     set(&mut world, 1, |spec| spec.availability = Availability::Drain);
     assert_eq!(places(&world), [node(2), node(3)].into());
     set(&mut world, 2, |spec| spec.availability = Availability::Pause);
-    assert_eq!(places(&world), [node(2), node(3)].into(), "a paused one keeps it");
+    assert_eq!(places(&world), [node(2), node(3)].into(), "a paused node keeps its task");
     set(&mut world, 1, |spec| spec.availability = Availability::Active);
     assert_eq!(places(&world).len(), 3);
     assert!(world.live("web").iter().all(|task| task.place() == Place::Node(task.node.unwrap()) && task.slot == 0));
@@ -103,6 +103,6 @@ fn one_that_does_not_fit_its_node_says_why() {
     world.finish();
     assert_eq!(places(&world), [node(1)].into());
     let refused = crate::scheduler::schedule(&world.state).refused;
-    let expected = "its node does not fit: not enough memory left for the reservation";
+    let expected = "the task's node is not suitable: not enough memory left for the reservation";
     assert_eq!(refused.into_values().collect::<Vec<_>>(), [expected]);
 }

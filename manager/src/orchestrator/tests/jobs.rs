@@ -40,7 +40,7 @@ fn so_many_run_at_a_time_until_so_many_are_done() {
     assert_eq!((rounds, done(&world)), (vec![2, 2, 2, 2, 1], 5));
     let before = world.state.version;
     world.finish();
-    assert_eq!(world.state.version, before, "a job that is done rests");
+    assert_eq!(world.state.version, before, "a completed job causes no further changes");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_new_iteration_begins_anew() {
     world.update("job", |spec| spec.force_update += 1);
     world.converge();
     assert_eq!((done(&world), running(&world).len()), (0, 1));
-    assert!(world.service("job").update.is_none(), "jobs do not roll");
+    assert!(world.service("job").update.is_none(), "jobs have no rolling updates");
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn a_new_task_waits_until_the_old_one_is_gone() {
     world.settle();
     assert_eq!((world.task("web").id, world.task("web").desired), (old.id, TaskState::Remove));
     world.settle();
-    assert_eq!(world.task("web").id, old.id, "the agent has not ended it yet");
+    assert_eq!(world.task("web").id, old.id, "the agent has not stopped the old task yet");
     world.report(&old, TaskState::Shutdown, |_| ());
     world.settle();
     let new = world.task("web");

@@ -60,7 +60,7 @@ fn steps(world: &mut World, mut check: impl FnMut(&World)) {
             return;
         }
     }
-    panic!("no end");
+    panic!("the update did not converge");
 }
 
 fn fail(world: &mut World, state: TaskState) -> Task {
@@ -100,13 +100,13 @@ fn the_delay_lies_between_tasks_and_the_monitor_after_the_last() {
     world.update("web", |spec| image(spec, "other"));
     let begin = world.now;
     world.converge();
-    assert_eq!(of(&world, "other"), 1, "the second waits");
+    assert_eq!(of(&world, "other"), 1, "the second task waits for the delay");
     assert!(world.wait());
     world.converge();
     assert_eq!((of(&world, "other"), state(&world)), (2, UpdateState::Updating));
     world.finish();
     assert_eq!(state(&world), UpdateState::Completed);
-    assert_eq!(world.now.since(begin).as_secs(), 60, "after the last one the longer of the two is waited for");
+    assert_eq!(world.now.since(begin).as_secs(), 60, "after the last task, the longer of delay and monitor applies");
 }
 
 #[test]
@@ -117,7 +117,11 @@ fn a_new_task_that_fails_late_counts_as_long_as_others_give_way() {
     world.now = world.now.plus(Duration::from_secs(50));
     fail(&mut world, TaskState::Failed);
     world.finish();
-    assert_eq!((of(&world, "orca/demo"), state(&world)), (1, UpdateState::Paused), "the monitor is for the last");
+    assert_eq!(
+        (of(&world, "orca/demo"), state(&world)),
+        (1, UpdateState::Paused),
+        "the monitor period only limits the wait after the last task"
+    );
 }
 
 #[test]
@@ -135,7 +139,7 @@ fn what_fails_pauses_and_takes_no_old_task_with_it() {
             "{update:?}"
         );
         world.converge();
-        assert_eq!(of(&world, "orca/demo"), 3, "the old ones go on");
+        assert_eq!(of(&world, "orca/demo"), 3, "the old tasks keep running");
         // A new spec resumes the update.
         world.update("web", |spec| image(spec, "good"));
         world.finish();
@@ -226,7 +230,7 @@ fn a_failed_update_goes_back_by_itself() {
     world.finish();
     assert_eq!((of(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
     let kept = world.live("web").iter().filter(|task| before.iter().any(|old| old.id == task.id)).count();
-    assert_eq!(kept, 2, "who had not given way yet stays");
+    assert_eq!(kept, 2, "tasks that were not replaced yet are kept");
 }
 
 #[test]
@@ -259,7 +263,11 @@ fn a_way_back_that_fails_pauses_or_goes_on_as_it_is_told() {
         assert_eq!(state(&world), UpdateState::RollbackStarted);
         let failed = fail(&mut world, TaskState::Failed);
         world.finish();
-        assert_eq!((of(&world, "orca/demo"), state(&world)), (2, expected), "who had not given way goes on");
+        assert_eq!(
+            (of(&world, "orca/demo"), state(&world)),
+            (2, expected),
+            "tasks that were not replaced keep running"
+        );
         let message = &world.service("web").update.as_ref().unwrap().message;
         let reason = format!("rollback paused due to failure or early termination of task {}", failed.id);
         assert_eq!(message.starts_with(&reason), action == FailureAction::Pause, "{message}");
@@ -275,7 +283,7 @@ fn an_update_is_not_over_while_a_place_is_empty() {
     fail(&mut world, TaskState::Failed);
     world.update("web", |spec| image(spec, "other"));
     world.settle();
-    assert_eq!(state(&world), UpdateState::Updating, "the new one has not begun");
+    assert_eq!(state(&world), UpdateState::Updating, "the new task has not started");
     world.finish();
     assert_eq!((of(&world, "other"), state(&world)), (1, UpdateState::Completed));
 }

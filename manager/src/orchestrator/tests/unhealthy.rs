@@ -44,7 +44,7 @@ fn another_task_takes_over_and_dependents_wait_for_it() {
     let mut world = start(always());
     let before = ail(&mut world, 60);
     world.settle();
-    assert_eq!(world.live("web")[0].id, before.id, "it is given time");
+    assert_eq!(world.live("web")[0].id, before.id, "the task is not replaced before the delay");
     assert_eq!(verdict(&world.state, world.service("near")), Verdict::Met);
     assert!(matches!(verdict(&world.state, world.service("far")), Verdict::Waiting(why) if why.contains("replaced")));
     assert!(world.wait());
@@ -52,7 +52,11 @@ fn another_task_takes_over_and_dependents_wait_for_it() {
     let [next] = <[Task; 1]>::try_from(world.live("web")).unwrap();
     assert!(next.id != before.id && next.continues.is_none() && next.status.serves());
     let left = world.tasks("web").into_iter().find(|task| task.id == before.id).unwrap();
-    assert_eq!((left.desired, left.status.state), (TaskState::Shutdown, TaskState::Failed), "it is history");
+    assert_eq!(
+        (left.desired, left.status.state),
+        (TaskState::Shutdown, TaskState::Failed),
+        "the failed task stays in the task history"
+    );
 }
 
 #[test]

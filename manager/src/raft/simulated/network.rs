@@ -134,7 +134,7 @@ impl Peer {
         };
         match Runtime::timeout(patience, Runtime::spawn(way)).await {
             Ok(Ok(Some(answer))) => Ok(answer),
-            _ => Err(unreachable("no answer")),
+            _ => Err(unreachable("no response")),
         }
     }
 }
@@ -155,7 +155,7 @@ impl RaftNetworkV2<Types> for Peer {
         let speed = self.network.state().speed;
         if let Some(takes) = bytes.checked_div(speed) {
             let sent = Runtime::timeout(patience, Runtime::sleep(Duration::from_millis(takes as u64))).await;
-            sent.map_err(|_| unreachable("it takes too long"))?;
+            sent.map_err(|_| unreachable("request timed out"))?;
         }
         let request: AppendEntriesRequest<Types> = read(message);
         let answer = |member: Member| async move { member.raft.append_entries(request).await.ok() };
@@ -205,7 +205,7 @@ impl RaftNetworkV2<Types> for Peer {
             member.raft.install_full_snapshot(vote, SnapshotOf::<Types, SnapshotFile> { meta, snapshot }).await.ok()
         };
         let answered = self.ask(option.hard_ttl(), answer).await;
-        let lost = |_| StreamingError::Unreachable(Unreachable::from_string("no answer"));
+        let lost = |_| StreamingError::Unreachable(Unreachable::from_string("no response"));
         answered.map(|answer| read(SnapshotAnswer::from(answer))).map_err(lost)
     }
 

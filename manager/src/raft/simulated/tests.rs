@@ -295,17 +295,17 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
         if network.state().is_quiet && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
             let digests: BTreeSet<Vec<u8>> = states.iter().map(|state| codec::encode_state(state)).collect();
             if digests.len() > 1 {
-                return Err("equal states are written differently".into());
+                return Err("equal states have different encodings".into());
             }
             return match names.iter().find(|name| states[0].config_named(name).is_none()) {
-                Some(lost) => Err(format!("{lost} was acknowledged, and is lost")),
+                Some(lost) => Err(format!("acknowledged write {lost} was lost")),
                 None => Ok((names.len(), network.state().changes)),
             };
         }
     }
     let written = acknowledged.lock().unwrap().len() - before;
     let members: Vec<String> = hosts.iter().map(Host::shown).collect();
-    Err(format!("the members do not come to one state that goes on ({written} writes since): {}", members.join("; ")))
+    Err(format!("members did not converge or make progress ({written} writes since healing): {}", members.join("; ")))
 }
 
 /// Returns the IDs of all voters and learners.
@@ -340,7 +340,7 @@ fn acknowledged_writes_are_never_lost_and_members_agree() {
         let other = scope.spawn(|| share(1));
         share(0) + other.join().unwrap()
     });
-    assert!(all > 4 * seeds, "only {all} changes of members");
+    assert!(all > 4 * seeds, "only {all} membership changes");
 }
 
 /// Starts a group on a fault-free network. Returns the network, the hosts and the leader.
@@ -371,7 +371,7 @@ fn a_leader_that_is_cut_off_is_not_confirmed() {
         assert!(first.get_read_linearizer(member::confirmation()).await.is_ok());
         cut_off(&network, *first.node_id());
         Runtime::sleep(Duration::from_secs(1)).await;
-        assert!(first.is_leader(), "it knows by itself");
+        assert!(first.is_leader(), "the partitioned leader stepped down unexpectedly");
         assert!(first.get_read_linearizer(member::confirmation()).await.is_err());
     });
 }
@@ -480,11 +480,11 @@ fn a_raft_snapshot_may_take_long_but_not_stand_still() {
         };
         tokio::select! {
             biased;
-            () = stands_still(left.clone(), patience) => panic!("it was given up though it went on"),
+            () = stands_still(left.clone(), patience) => panic!("the transfer timed out although it was making progress"),
             () = all_taken => {}
         }
         taken.send_replace(1);
-        Runtime::timeout(2 * patience, stands_still(left, patience)).await.expect("it is waited for for ever");
+        Runtime::timeout(2 * patience, stands_still(left, patience)).await.expect("a stalled transfer should time out");
     });
 }
 

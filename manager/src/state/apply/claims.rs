@@ -18,7 +18,7 @@ fn not_alone(spec: &ServiceSpec) -> Option<&'static str> {
     match spec.mode {
         _ if !spec.singleton => None,
         ServiceMode::Replicated { replicas: 0 | 1 } if starts_first(&spec.update) || starts_first(&spec.rollback) => {
-            Some("its next container cannot start first: leave the order at stop-first")
+            Some("it cannot use the start-first order; use stop-first")
         }
         ServiceMode::Replicated { replicas: 0 | 1 } => None,
         ServiceMode::Replicated { .. } => Some("it can have one replica at most"),

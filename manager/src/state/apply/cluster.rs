@@ -128,7 +128,7 @@ impl Draft<'_> {
         let mut firewall = cluster.firewall.clone();
         for rule in own.rules() {
             if firewall.rules().iter().any(|known| known.clients == rule.clients && known.access != rule.access) {
-                return Err(Refusal::Exists { kind: "another firewall rule for node", name: id.to_string() });
+                return Err(Refusal::Exists { kind: "conflicting firewall rule for node", name: id.to_string() });
             }
             firewall.set(rule.clients, Some(rule.access));
         }
@@ -175,7 +175,7 @@ impl Draft<'_> {
         // current CA, which has cross-signed both.
         let is_own = |next: &NextAuthority| next.signer.is_empty();
         if identity.next.as_ref().is_some_and(|before| !self.state.is_at(1) || (is_own(before) && is_own(next))) {
-            return Err(Refusal::Exists { kind: "rotation of the CA of cluster", name: cluster.id.to_string() });
+            return Err(Refusal::Exists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
         }
         let identity = ClusterIdentity { next: Some(next.clone()), ..identity };
         self.put_cluster(Cluster { identity: Some(identity), ..cluster });

@@ -93,7 +93,7 @@ mod tests {
         let theirs = Some("blog".to_owned());
         let network = model::NetworkSpec { stack: theirs.clone(), ..network("blog_default", &[]) };
         let text = refusal(Stack { networks: vec![network], ..stack([]) });
-        assert_eq!(text, "network blog_default is declared in stack shop, but is not of it");
+        assert_eq!(text, "network blog_default is declared in stack shop, but does not belong to it");
         let secret = model::SecretSpec { stack: None, ..secret("key", "x") };
         assert!(
             refusal(Stack { secrets: vec![secret], ..stack([]) }).starts_with("secret key is declared in stack shop")
@@ -130,9 +130,9 @@ mod tests {
 
     #[test]
     fn services_that_wait_for_each_other_are_refused_also_when_they_come_one_by_one() {
-        let text = "service a depends on itself by way of b; none of them could ever start";
+        let text = "dependency cycle: service a depends on itself through b";
         assert_eq!(refusal(stack([after("a", &["b"]), after("b", &["c"]), after("c", &["a"]), service("d")])), text);
-        assert!(refusal(stack([after("a", &["a"])])).contains("by way of a"));
+        assert!(refusal(stack([after("a", &["a"])])).contains("through a"));
         let mut world = World::new(1);
         world.up(stack([after("a", &["b"])])).unwrap();
         assert_eq!(world.up(stack([after("b", &["a"])])).unwrap_err().to_string(), text);

@@ -23,13 +23,13 @@ impl Draft<'_> {
         let vips: Vec<Vip> = self.vips_on(network.id).map(|(_, vip)| vip).collect();
         for (index, block) in blocks.iter().enumerate() {
             if !network.subnets.iter().any(|subnet| holds(subnet, block)) {
-                return Err(refuse(block, "it is outside of the network's subnets"));
+                return Err(refuse(block, "it is outside the network's subnets"));
             }
             if others.iter().copied().chain(&blocks[..index]).any(|other| other.overlaps(block)) {
-                return Err(refuse(block, "a part of it is leased already"));
+                return Err(refuse(block, "it overlaps a block that is already allocated"));
             }
             if vips.iter().any(|vip| block.contains(vip.address)) {
-                return Err(refuse(block, "a service has an address in it"));
+                return Err(refuse(block, "it contains a service VIP"));
             }
         }
         Ok(())
@@ -57,10 +57,10 @@ impl Draft<'_> {
             let mut others = self.vips_on(network.id).filter(|(other, _)| other.id != service.id);
             let is_same = |other: &Vip| other.address == vip.address;
             if others.any(|(_, other)| is_same(&other)) || endpoint.vips[..index].iter().any(is_same) {
-                return Err(refuse(range, "a service has it already"));
+                return Err(refuse(range, "it is already a service VIP"));
             }
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
-                return Err(refuse(range, "it is leased to a node"));
+                return Err(refuse(range, "it is in a node's address block"));
             }
             // The allocator ran before this claim existed.
             if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.stands()) {
@@ -133,13 +133,14 @@ mod tests {
         }
         lease(&mut world, first, &["10.1.0.64/26", "10.1.0.192/26"]).unwrap();
         let refused = |world: &mut World, blocks: &[&str]| lease(world, second, blocks).unwrap_err().to_string();
-        assert!(refused(&mut world, &["10.2.0.0/26"]).ends_with("as it is outside of the network's subnets"));
-        assert!(refused(&mut world, &["10.1.0.0/16"]).ends_with("as it is outside of the network's subnets"));
-        assert!(refused(&mut world, &["10.1.0.224/27"]).ends_with("as a part of it is leased already"));
+        assert!(refused(&mut world, &["10.2.0.0/26"]).ends_with(": it is outside the network's subnets"));
+        assert!(refused(&mut world, &["10.1.0.0/16"]).ends_with(": it is outside the network's subnets"));
+        assert!(refused(&mut world, &["10.1.0.224/27"]).ends_with(": it overlaps a block that is already allocated"));
         assert!(
-            refused(&mut world, &["10.1.0.128/27", "10.1.0.128/26"]).ends_with("as a part of it is leased already")
+            refused(&mut world, &["10.1.0.128/27", "10.1.0.128/26"])
+                .ends_with(": it overlaps a block that is already allocated")
         );
-        assert!(refused(&mut world, &["10.1.0.0/26"]).ends_with("as a service has an address in it"));
+        assert!(refused(&mut world, &["10.1.0.0/26"]).ends_with(": it contains a service VIP"));
         assert!(matches!(lease(&mut world, node(9), &[]), Err(Refusal::NotFound { kind: "node", .. })));
         lease(&mut world, second, &["10.1.0.128/26"]).unwrap();
         lease(&mut world, first, &["10.1.0.192/26"]).unwrap();
@@ -152,12 +153,14 @@ mod tests {
         let taken = give(&mut world, "db", &["10.1.0.9"]).unwrap_err().to_string();
         assert_eq!(
             taken,
-            "network shop_default: 10.1.0.9/32 cannot be given to service shop-db, as a service has it already"
+            "network shop_default: cannot allocate 10.1.0.9/32 to service shop-db: it is already a service VIP"
         );
         assert!(give(&mut world, "db", &["10.1.0.8", "10.1.0.8"]).is_err());
         assert!(matches!(give(&mut world, "db", &["10.2.0.1"]), Err(Refusal::NotFound { kind: "address", .. })));
         let leased = world.state.network_named(NET).unwrap().leases[&node(1)][0].nth(3).unwrap().to_string();
-        assert!(give(&mut world, "db", &[&leased]).unwrap_err().to_string().ends_with("as it is leased to a node"));
+        assert!(
+            give(&mut world, "db", &[&leased]).unwrap_err().to_string().ends_with(": it is in a node's address block")
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The command was based on an outdated version of the object.
-    #[error("{kind} {id} has changed meanwhile (version {seen} was seen, {now} is current)")]
+    #[error("{kind} {id} was modified concurrently (expected version {seen}, current version {now})")]
     Stale {
         kind: &'static str,
         id: String,
@@ -29,14 +29,14 @@ pub enum Refusal {
         name: String,
     },
     /// An object with this name or ID already exists.
-    #[error("{kind} {name} exists already")]
+    #[error("{kind} {name} already exists")]
     Exists {
         kind: &'static str,
         /// The object's name or ID.
         name: String,
     },
     /// The data of a secret or config is too large.
-    #[error("{kind} {name} has {size} bytes, and at most {limit} are allowed")]
+    #[error("{kind} {name} is too large: {size} bytes, but at most {limit} are allowed")]
     Size {
         /// `secret` or `config`.
         kind: &'static str,
@@ -47,7 +47,7 @@ pub enum Refusal {
         limit: usize,
     },
     /// The data of a secret or config is empty.
-    #[error("{kind} {name} holds nothing: its data must be larger than 0 bytes")]
+    #[error("{kind} {name} is empty: its data must be larger than 0 bytes")]
     Empty {
         /// `secret` or `config`.
         kind: &'static str,
@@ -63,7 +63,9 @@ pub enum Refusal {
         users: String,
     },
     /// Too many firewall rules for published ports. The number is limited because each packet is matched against them.
-    #[error("there are {limit} rules for published ports already: join neighbouring sources into shorter prefixes")]
+    #[error(
+        "too many firewall rules for published ports (the limit is {limit}): merge adjacent source ranges into shorter prefixes"
+    )]
     TooManyRules { limit: usize },
     /// An object has an invalid value.
     #[error("{kind} {name:?}: {reason}")]
@@ -129,8 +131,7 @@ pub enum Refusal {
     },
     /// A subnet overlaps a subnet that a node uses locally.
     #[error(
-        "network {network}: subnet {subnet} overlaps with {other}, which node {node} has already ({holder}); choose another \
-         subnet, or none"
+        "network {network}: subnet {subnet} overlaps with {other}, which is in use on node {node} ({holder}); choose another subnet, or omit it"
     )]
     SubnetOfNode {
         network: String,
@@ -144,8 +145,7 @@ pub enum Refusal {
     },
     /// A node reported a WireGuard key that belongs to another node.
     #[error(
-        "node {node} has the key of node {holder} in the network between nodes, as a machine has that was copied while it ran: it gets \
-         another one by itself, or when `orca netd` is ended there"
+        "node {node} has the same WireGuard key as node {holder}, which happens when a running machine is cloned: it will generate a new key automatically, or when you stop `orca netd` on it"
     )]
     MeshKey {
         /// The name of the node that is registering.
@@ -155,7 +155,7 @@ pub enum Refusal {
     },
     /// A static IP address is outside its network's subnets.
     #[error(
-        "service {service}: address {address} is in no subnet of network {network}; give the network a subnet that holds it"
+        "service {service}: address {address} is not in any subnet of network {network}; add a subnet that contains it"
     )]
     AddressOutside { service: String, address: IpAddr, network: String },
     /// A static IP address is already used by another service or a standalone container.
@@ -170,7 +170,7 @@ pub enum Refusal {
     #[error("network {network}: subnet {subnet} is too small; give it a prefix of /29 or shorter, or /120 in IPv6")]
     SubnetTooSmall { network: String, subnet: model::IpSubnet },
     /// An object is declared in a stack that it does not belong to.
-    #[error("{kind} {name} is declared in stack {stack}, but is not of it")]
+    #[error("{kind} {name} is declared in stack {stack}, but does not belong to it")]
     NotOfStack { kind: &'static str, name: String, stack: String },
     /// Two objects in a stack have the same name or key.
     #[error("{kind} {name} is declared twice")]
@@ -180,7 +180,7 @@ pub enum Refusal {
         name: String,
     },
     /// A stack's network cannot be removed separately from the stack.
-    #[error("network {network} goes with stack {stack}: use `orca down` or `orca stack rm {stack}`")]
+    #[error("network {network} belongs to stack {stack}: use `orca down` or `orca stack rm {stack}` to remove it")]
     GoesWithStack { network: String, stack: String },
     /// A network cannot be removed because services or containers use it.
     #[error("network {network} is in use by {users}")]
@@ -190,7 +190,7 @@ pub enum Refusal {
         users: String,
     },
     /// The service dependencies form a cycle.
-    #[error("service {service} depends on itself by way of {through}; none of them could ever start")]
+    #[error("dependency cycle: service {service} depends on itself through {through}")]
     DependencyCycle {
         /// A service that is blocked by the cycle.
         service: String,
@@ -198,7 +198,7 @@ pub enum Refusal {
         through: String,
     },
     /// An address range cannot be allocated to a node or as a service VIP.
-    #[error("network {network}: {range} cannot be given to {asker}, as {why}")]
+    #[error("network {network}: cannot allocate {range} to {asker}: {why}")]
     NotFree {
         network: String,
         range: model::IpSubnet,
@@ -208,8 +208,7 @@ pub enum Refusal {
     },
     /// A service publishes ports, but its containers' traffic bypasses the host (macvlan or ipvlan).
     #[error(
-        "service {service}: its ports cannot be published: on network {network} its containers have addresses of the network that \
-         the parent device is in, and are reached there"
+        "service {service}: its ports cannot be published: on network {network} its containers get addresses in the parent interface's network and are reached there directly"
     )]
     PortsElsewhere {
         service: String,
@@ -220,15 +219,14 @@ pub enum Refusal {
     #[error("service {service}: {error}")]
     TooManyPorts { service: String, error: model::TooManyPorts },
     /// The state is not a valid desired state for a task.
-    #[error("task {task} cannot be wanted to be {state}")]
+    #[error("invalid desired state {state} for task {task}")]
     Desired { task: model::TaskId, state: model::TaskState },
     /// The command needs a swarm, but this node is standalone.
     #[error("this node is not part of a cluster: run `orca swarm init` or `orca swarm join` first")]
     NotOpen,
     /// Another machine with a different key has this node's ID.
     #[error(
-        "node {node} is known by another key: was its data directory copied or restored? `orca node rm --force {node}` on a \
-        manager lets it join anew"
+        "node {node} is registered with a different key: was its data directory copied or restored? Run `orca node rm --force {node}` on a manager to let it join again"
     )]
     OtherKey { node: model::NodeId },
     /// The last manager cannot be demoted or leave the cluster.
@@ -236,8 +234,7 @@ pub enum Refusal {
     LastManager { node: model::NodeId },
     /// The entry contains a field that would stop a manager running an older release.
     #[error(
-        "this needs {what}, which not all managers know yet (the cluster's feature level is {level}): upgrade them first, with `orca daemon \
-         upgrade` on each"
+        "this change requires {what}, which not all managers support yet (the cluster's feature level is {level}): run `orca daemon upgrade` on each manager first"
     )]
     Level {
         /// The unsupported field or feature.
@@ -249,12 +246,11 @@ pub enum Refusal {
     #[error("node {node} is a manager; demote it first, with `orca node demote {node}`")]
     IsManager { node: model::NodeId },
     /// A node that is not down cannot be removed without `--force`.
-    #[error("node {node} is not down: end it with `orca swarm leave` there, or use --force")]
+    #[error("node {node} is not down: run `orca swarm leave` on it, or use --force")]
     NodeIsUp { node: model::NodeId },
     /// The node cannot be removed because it may still be running a singleton task.
     #[error(
-        "node {node} may still run {task}, which must not run twice: managers give it up when the node has lost its lease \
-        (`orca why {task}` says when); if the machine is off for certain, use --force"
+        "node {node} may still be running singleton task {task}: wait until the node's lease expires (`orca why {task}` shows when), or use --force if you are certain that the machine is off"
     )]
     MayStillRun {
         node: model::NodeId,
@@ -268,27 +264,27 @@ pub enum Refusal {
     #[error("service {service} is not rebalanced: {reason}")]
     Stays { service: String, reason: &'static str },
     /// An update tries to change an immutable property of a service.
-    #[error("service {service}: its {what} cannot change; remove it, and create another one")]
+    #[error("service {service}: its {what} cannot be changed; remove the service and create it again")]
     Fixed {
         service: String,
         /// The name of the immutable property.
         what: &'static str,
     },
     /// The service has no previous spec to roll back to.
-    #[error("service {service} does not have a previous spec to go back to")]
+    #[error("service {service} does not have a previous spec to roll back to")]
     NoPrevious { service: String },
     /// A global service uses a setting that allows only one container.
-    #[error("service {service} cannot have a container on every node, as it has {why}")]
+    #[error("service {service} cannot be global because it has {why}")]
     Global {
         service: String,
         /// The setting: `a container_name` or `a fixed address`.
         why: &'static str,
     },
     /// A job has a restart policy with which it would never complete.
-    #[error("service {service} is a job, and so restarts its containers on failure or not at all")]
+    #[error("service {service} is a job, so it must restart only on failure or never")]
     JobRestarts { service: String },
     /// A service with several replicas uses a setting that allows only one container.
-    #[error("service {service} cannot have {replicas} containers, as it has {why}")]
+    #[error("service {service} cannot have {replicas} replicas because it has {why}")]
     Replicas {
         service: String,
         replicas: u32,
@@ -299,9 +295,9 @@ pub enum Refusal {
 
 fn no_release(stack: &str, release: u64) -> String {
     match release {
-        0 => format!("stack {stack} has no release before the present one"),
+        0 => format!("stack {stack} has no previous release"),
         number => {
-            format!("stack {stack} has no release {number}: `orca stack history {stack}` lists those that are kept")
+            format!("stack {stack} has no release {number}: `orca stack history {stack}` lists the available releases")
         }
     }
 }

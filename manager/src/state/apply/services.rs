@@ -112,7 +112,7 @@ impl Draft<'_> {
             // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
             (Err(refusal), Some(reason)) => {
                 self.state = backup;
-                let message = format!("{reason}; the service cannot go back: {refusal}");
+                let message = format!("{reason}; the service cannot be rolled back: {refusal}");
                 let begun = before.update.clone();
                 let begun = begun.unwrap_or_else(|| UpdateStatus::begin(UpdateState::Updating, self.now));
                 let update = Some(UpdateStatus { state: UpdateState::Paused, message, ..begun });

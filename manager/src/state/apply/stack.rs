@@ -193,7 +193,7 @@ impl Draft<'_> {
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
         if before.spec.rolls() && !spec.rolls() {
-            return Err(Refusal::Fixed { service: spec.name, what: "way of being updated" });
+            return Err(Refusal::Fixed { service: spec.name, what: "update strategy" });
         }
         let differs = before.spec.is_made_anew_by(&spec) || changed.concerns(&spec);
         let recreate = match apply.recreate {

@@ -38,7 +38,7 @@ impl Draft<'_> {
         let most = usize::from(service.spec.rolls() && !service.spec.mode.is_job());
         let taken = self.state.tasks_at(task.service, place).filter(|other| other.is_live());
         if taken.count() > most {
-            let name = format!("{} of slot {}", service.spec.name, task.slot);
+            let name = format!("{} in slot {}", service.spec.name, task.slot);
             return Err(Refusal::Exists { kind: "task", name });
         }
         check_desired(task.id, task.desired)?;

@@ -23,13 +23,13 @@ pub const FORMAT: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     /// The bytes are not a valid protobuf message.
-    #[error("the record is no protobuf message: {0}")]
+    #[error("the record is not a valid protobuf message: {0}")]
     Decode(#[from] prost::DecodeError),
     /// The record has a format that this version cannot read.
     #[error("the record has format {found}; this version of Orca reads format {FORMAT}: run the version that wrote it")]
     Format { found: u32 },
     /// The record contains a field from a newer version.
-    #[error("the record holds {what}, which this version of Orca does not know: run the version that wrote it")]
+    #[error("the record contains {what}, which this version of Orca does not support: run the version that wrote it")]
     Unknown {
         /// A description of the unsupported field.
         what: String,
@@ -38,7 +38,7 @@ pub enum CodecError {
     #[error(transparent)]
     Field(#[from] api::Error),
     /// An ID, address or enum value cannot be parsed.
-    #[error("the record holds {0:?} where an id or an address belongs")]
+    #[error("the record contains an invalid ID or address: {0:?}")]
     Text(String),
 }
 

@@ -41,7 +41,7 @@ const UDP_HEADER: usize = 8;
 
 /// The error for a packet that is inconsistent with its headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a packet is not as its headers say")]
+#[error("malformed packet: contents do not match the headers")]
 pub struct Malformed;
 
 /// A decoded `struct virtio_net_hdr`. Its fields are encoded in host byte order.

@@ -156,12 +156,12 @@ fn what_does_not_belong_together_stays_apart() {
     let at = |sequence, flags| packet(false, false, sequence, flags, &[7; 100]);
     let count = |packets: &[Vec<u8>]| joined(packets).len();
     assert_eq!(count(&[at(0, 0x10), at(100, 0x10)]), 1);
-    assert_eq!(count(&[at(0, 0x10), at(101, 0x10)]), 2, "a gap");
-    assert_eq!(count(&[at(0, 0x18), at(100, 0x10)]), 2, "the first was to be handed over at once");
-    assert_eq!(count(&[at(0, 0x10), at(100, 0x11)]), 2, "an end");
+    assert_eq!(count(&[at(0, 0x10), at(101, 0x10)]), 2, "gap in the sequence numbers");
+    assert_eq!(count(&[at(0, 0x18), at(100, 0x10)]), 2, "the first packet has PSH set");
+    assert_eq!(count(&[at(0, 0x10), at(100, 0x11)]), 2, "the second packet has FIN set");
     let mut broken = at(100, 0x10);
     *broken.last_mut().unwrap() ^= 1;
-    assert_eq!(count(&[at(0, 0x10), broken]), 2, "a wrong checksum stays wrong");
+    assert_eq!(count(&[at(0, 0x10), broken]), 2, "a packet with an invalid checksum is not merged");
     // A packet of another flow does not interrupt coalescing, but a bare ACK of the same flow does.
     let other = packet(true, false, 0, 0x10, &[1; 10]);
     assert_eq!(count(&[at(0, 0x10), other, at(100, 0x10)]), 2);

@@ -82,7 +82,7 @@ impl Gate {
     /// Issues a token for the requested scopes, limited to the actions that the client is allowed.
     async fn token(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Answer {
         if method != Method::GET {
-            let message = "tokens are given for a password: GET";
+            let message = "the token endpoint only supports GET with basic authentication";
             return answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message);
         }
         let (user, allowed) = match self.users.admit(headers).await {
@@ -216,7 +216,7 @@ mod tests {
         ] {
             assert_eq!(ask(&closed, method, path, &granted).await.is_ok(), is_let_in, "{method} {path}");
         }
-        assert!(ask(&closed, "GET", "/v2/a/tags/list", &ana).await.is_ok(), "a password does as well");
+        assert!(ask(&closed, "GET", "/v2/a/tags/list", &ana).await.is_ok(), "basic authentication also works");
         // Mounting a blob requires pull access to the source repository.
         for (from, authorization, is_taken) in
             [("c", &granted, true), ("other", &granted, false), ("a%2Fother", &granted, false), ("other", &ana, true)]
@@ -233,7 +233,7 @@ mod tests {
         assert!(ask(&open, "PUT", "/v2/a/b/manifests/1", &anybody).await.is_err());
         assert!(ask(&open, "GET", "/v2/_catalog", &anybody).await.is_err());
         assert_eq!(ask(&closed, "GET", "/v2/_catalog", &granted).await.ok(), Some(Admitted::User));
-        assert!(ask(&closed, "GET", "/v2/", &anybody).await.is_err(), "of another registry");
+        assert!(ask(&closed, "GET", "/v2/", &anybody).await.is_err(), "a token from another registry must be rejected");
         assert_eq!(token(&open, scope, "Basic eDp5").await, None);
     }
 }

@@ -112,11 +112,11 @@ impl Registry {
         if let (Some(own), Some(typed)) = (&document.media_type, typed)
             && own != typed
         {
-            return Ok(invalid(&format!("it is sent as {typed:?} and calls itself {own:?}")));
+            return Ok(invalid(&format!("Content-Type {typed:?} does not match the manifest's mediaType {own:?}")));
         }
         let digest = Digest::of(bytes);
         if matches!(wanted, Wanted::Digest(wanted) if *wanted != digest) {
-            let message = format!("the manifest is {digest}");
+            let message = format!("digest mismatch: the manifest's digest is {digest}");
             return Ok(answer::refusal(StatusCode::BAD_REQUEST, "DIGEST_INVALID", &message));
         }
         let repository = self.repository(name);
@@ -125,7 +125,7 @@ impl Registry {
         let children = document.manifests.iter().map(|child| &child.digest);
         let missing = missing.or_else(|| children.into_iter().find(|child| !repository.has(Kind::Manifests, child)));
         if let Some(missing) = missing {
-            let message = format!("{missing}, which it names, is not in the repository {name}");
+            let message = format!("the manifest references {missing}, which is not in repository {name}");
             return Ok(answer::refusal(StatusCode::NOT_FOUND, "MANIFEST_BLOB_UNKNOWN", &message));
         }
         self.content.put(bytes)?;

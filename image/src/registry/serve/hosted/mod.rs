@@ -120,7 +120,7 @@ impl Registry {
             match whole {
                 Ok(whole) => document = whole.to_bytes().to_vec(),
                 Err(_) => {
-                    let message = format!("a manifest has at most {} MiB", DOCUMENT_LIMIT >> 20);
+                    let message = format!("the manifest exceeds the size limit of {} MiB", DOCUMENT_LIMIT >> 20);
                     return answer::refusal(StatusCode::PAYLOAD_TOO_LARGE, "SIZE_INVALID", &message);
                 }
             }
@@ -190,7 +190,7 @@ impl Registry {
                 let was_there = self.repository(&name).unlink(Kind::Blobs, &digest)?;
                 Ok(if was_there { answer::bare(StatusCode::ACCEPTED) } else { answer::no_blob() })
             }
-            _ => Ok(answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "that cannot be done here")),
+            _ => Ok(answer::refusal(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "method not allowed")),
         }
     }
 }

@@ -158,7 +158,10 @@ async fn uploads_go_on_where_they_were_and_lies_are_found_out() {
     assert!(
         ask(address, &format!("GET /v2/a/blobs/{digest}\nRange: bytes=6-\r\n"), "").await.ends_with("\r\n\r\nworld")
     );
-    assert!(ask(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"), "another's");
+    assert!(
+        ask(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"),
+        "the blob belongs to another repository"
+    );
     // A monolithic upload whose content does not match its digest.
     let lie = ask(address, &format!("POST /v2/a/blobs/uploads/?digest={digest}\n"), "lie").await;
     assert!(lie.starts_with("HTTP/1.1 400") && lie.contains("DIGEST_INVALID"), "{lie}");
@@ -171,7 +174,7 @@ async fn uploads_go_on_where_they_were_and_lies_are_found_out() {
     let escape = ask(address, &format!("POST /v2/b/blobs/uploads/?mount={digest}&from=..%2Fa\n"), "").await;
     assert!(escape.starts_with("HTTP/1.1 202"), "{escape}");
     assert!(ask(address, &format!("DELETE {}\n", location(&escape)), "").await.starts_with("HTTP/1.1 204"));
-    assert_eq!(std::fs::read_dir(dir.path().join("staging")).unwrap().count(), 0, "nothing is left");
+    assert_eq!(std::fs::read_dir(dir.path().join("staging")).unwrap().count(), 0, "staging must be empty");
     assert_eq!(registry.content.list().unwrap(), [digest]);
     assert!(matches!(Registry::open(dir.path()), Err(Error::StoreBusy { .. })));
 }
@@ -187,7 +190,7 @@ async fn layers_wait_for_one_that_takes_longer() {
     }
     let slow = location(&ask(address, "POST /v2/a/blobs/uploads/\n", "").await);
     let late = Rules { grace: GRACE, untagged: None, now: SystemTime::now() + 2 * GRACE };
-    assert_eq!(registry.collect(late).unwrap(), 0, "an upload to the same repository goes on");
+    assert_eq!(registry.collect(late).unwrap(), 0, "an upload to the same repository is in progress");
     assert!(ask(address, &format!("DELETE {slow}\n"), "").await.starts_with("HTTP/1.1 204"));
     // A `HEAD` request renews a layer, because the client will then skip uploading it.
     let link = |digest: &Digest| dir.path().join("repositories/a/_blobs").join(digest.hex());
@@ -253,7 +256,7 @@ fn a_tag_is_given_by_several_at_once() {
     });
     let repository = Repository::new(dir.path(), "a");
     assert!((0..4).any(|number| repository.tag("latest") == Some(digest(number))));
-    assert_eq!(std::fs::read_dir(dir.path().join("a")).unwrap().count(), 1, "nothing is left of it");
+    assert_eq!(std::fs::read_dir(dir.path().join("a")).unwrap().count(), 1, "no temporary files may remain");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -283,14 +286,18 @@ async fn what_lost_its_tag_goes_only_where_that_is_wanted() {
     let blobs = || registry.content.list().unwrap().len();
     let now = SystemTime::now() + 2 * GRACE;
     let rules = Rules { grace: GRACE, untagged: None, now };
-    assert_eq!((registry.collect(rules).unwrap(), blobs()), (0, 12), "others may name it by its digest");
+    assert_eq!(
+        (registry.collect(rules).unwrap(), blobs()),
+        (0, 12),
+        "clients may still refer to the manifest by digest"
+    );
     let days = Rules { untagged: Some(3 * GRACE), ..rules };
-    assert_eq!(registry.collect(days).unwrap(), 0, "it had its tag a moment ago");
+    assert_eq!(registry.collect(days).unwrap(), 0, "the manifest was untagged too recently");
     let at_once = Rules { untagged: Some(GRACE), ..rules };
     assert_eq!(
         (registry.collect(at_once).unwrap(), blobs()),
         (4, 8),
-        "the first one and its signature, with their layers"
+        "the first manifest, its signature and their layers are removed"
     );
     assert!(ask(address, &format!("GET /v2/a/manifests/{first}\n"), "").await.starts_with("HTTP/1.1 404"));
     assert!(ask(address, &format!("GET /v2/a/referrers/{first}\n"), "").await.contains(r#""manifests":[]"#));

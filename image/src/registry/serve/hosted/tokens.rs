@@ -66,8 +66,9 @@ impl Tokens {
     /// Returns [`Error::Io`] if the system's random number generator fails.
     pub fn new() -> Result<Tokens> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
-        key.map(Tokens)
-            .map_err(|_| Error::io("make", "a key for tokens", std::io::Error::other("there is no randomness")))
+        key.map(Tokens).map_err(|_| {
+            Error::io("generate", "a token signing key", std::io::Error::other("the random number generator failed"))
+        })
     }
 
     /// Issues a token for `user` that expires [`LIFE`] after `now`.
@@ -107,7 +108,7 @@ mod tests {
         assert!(claims.sub == "ana" && claims.allow("team/app", "pull"));
         assert!(!claims.allow("team/app", "push") && !claims.allow("team", "pull"));
         assert_eq!(tokens.read(&token, now + LIFE), None);
-        assert_eq!(Tokens::new().unwrap().read(&token, now), None, "of another process");
+        assert_eq!(Tokens::new().unwrap().read(&token, now), None, "a token signed with another key must be rejected");
         let unsigned = format!("{}.", token.rsplit_once('.').unwrap().0);
         for forged in ["", ".", "a.b.c", &unsigned, &token.replacen('e', "f", 1), &format!("{token}A")] {
             assert_eq!(tokens.read(forged, now), None, "{forged}");

@@ -98,10 +98,10 @@ pub fn source(query: Option<&str>) -> Option<String> {
 
 /// Logs a server-side error and returns a response that does not reveal the details.
 pub fn failed(error: &crate::Error) -> Answer {
-    tracing::error!(%error, "a request failed");
+    tracing::error!(%error, "registry request failed");
     if error.is_full() {
-        let message = "the registry's disk is full: remove images from it, or give it a larger one";
+        let message = "the registry's disk is full: remove images from the registry, or enlarge the disk";
         return answer::refusal(StatusCode::INSUFFICIENT_STORAGE, "DENIED", message);
     }
-    answer::refusal(StatusCode::INTERNAL_SERVER_ERROR, "UNKNOWN", "the registry could not do that: see its log")
+    answer::refusal(StatusCode::INTERNAL_SERVER_ERROR, "UNKNOWN", "internal registry error: see the registry's log")
 }

@@ -46,7 +46,7 @@ impl Users {
         let what = path.display().to_string();
         let failed = |error| Error::io("read", &what, error);
         if fs::metadata(path).map_err(failed)?.len() > FILE_MAX {
-            return Err(Error::document(&what, "it is larger than 1 MiB"));
+            return Err(Error::document(&what, "the file is larger than 1 MiB"));
         }
         let text = fs::read_to_string(path).map_err(failed)?;
         let mut hashes = BTreeMap::new();
@@ -58,12 +58,12 @@ impl Users {
             let wrong = |reason| Error::document(&what, format!("line {number}: {reason}"));
             let (user, hash) = line.split_once(':').ok_or_else(|| wrong("expected USER:HASH"))?;
             if !["$2a$", "$2b$", "$2y$"].iter().any(|kind| hash.starts_with(kind)) || hash.len() != 60 {
-                return Err(wrong("the hash is not bcrypt's: make it with `htpasswd -B`"));
+                return Err(wrong("the hash is not a bcrypt hash: generate it with `htpasswd -B`"));
             }
             hashes.insert(user.to_owned(), hash.to_owned());
         }
         if hashes.is_empty() {
-            return Err(Error::document(&what, "it names no user"));
+            return Err(Error::document(&what, "the file contains no users"));
         }
         let turns = Arc::new(Semaphore::new(CONCURRENT_HASHES));
         Ok(Users { hashes: Arc::new(hashes), turns, known: Mutex::default() })
@@ -149,7 +149,7 @@ mod tests {
         let headers = |text: &str| HeaderMap::from_iter([(header::AUTHORIZATION, text.parse().unwrap())]);
         let basic = |text: &str| headers(&format!("Basic {}", STANDARD.encode(text)));
         assert!(users.admit(&basic("ana:secret")).await.is_ok());
-        assert!(users.admit(&basic("ana:secret")).await.is_ok(), "by memory");
+        assert!(users.admit(&basic("ana:secret")).await.is_ok(), "cached result");
         for wrong in [basic("ana:Secret"), basic("bob:secret"), basic("ana"), headers("Bearer x"), HeaderMap::new()] {
             let answer = users.admit(&wrong).await.unwrap_err();
             assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
@@ -157,7 +157,7 @@ mod tests {
         }
         let must_hash = ["ana:secret", "ana:Secret", "ana:new"].map(|text| users.must_hash(&basic(text)));
         assert_eq!(must_hash, [false, false, true]);
-        assert!(users.admit(&basic("ana:Secret")).await.is_err(), "by memory");
+        assert!(users.admit(&basic("ana:Secret")).await.is_err(), "cached result");
         for bad in ["", "ana", "ana:{SHA}x", "ana:$apr1$x$y"] {
             fs::write(&path, bad).unwrap();
             assert!(Users::read(&path).is_err(), "{bad}");

@@ -37,7 +37,7 @@ fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<()
 impl Draft<'_> {
     pub(super) fn import_projects(&mut self, node: NodeId, projects: &Projects) -> Result<(), Refusal> {
         let Some(joining) = self.state.nodes.get(&node).filter(|node| node.state != NodeState::Ready) else {
-            return Err(Refusal::NotFound { kind: "node that has just joined", name: node.to_string() });
+            return Err(Refusal::NotFound { kind: "newly joined node", name: node.to_string() });
         };
         let id = crate::state::codec::import_id(&joining.address, projects);
         if self.state.import_approvals.get(&id).is_some_and(|approval| approval.was_used_by(node)) {

@@ -125,7 +125,7 @@ fn tasks_keep_running_under_the_new_node_id() {
     let leases = |world: &World, node| world.state.network_named(NET).unwrap().leases[&node].clone();
     assert_eq!(leases(&world, node(9)), leases(&before, old.node.unwrap()));
     let again = import(&mut world, &Projects::default());
-    assert!(matches!(again, Err(Refusal::NotFound { .. })), "a connected node imports nothing");
+    assert!(matches!(again, Err(Refusal::NotFound { .. })), "a connected node cannot import");
 }
 
 #[test]
@@ -273,16 +273,16 @@ fn an_approved_import_is_validated_like_a_deploy() {
         refused("not part of the import", &|it| it.services[0].spec.network = NetworkMode::Networks(vec![on(name)]));
     }
     refused("belongs to project \"future\"", &|it| it.secrets[0].spec.stack = Some("future".into()));
-    refused("project bank exists already", &|it| {
+    refused("project bank already exists", &|it| {
         let spec = of_stack("bank", "helper");
         it.services.push(model::Service::new(model::ServiceId::from_random(77), Default::default(), spec, false));
     });
-    refused("network shop_default exists already", &|it| it.networks[0].id = bank.id);
-    refused("secret shop_key exists already", &|it| it.secrets[0].id = gold.id);
-    refused("service shop-web exists already", &|it| it.services[0].id = vault.id);
+    refused("network shop_default already exists", &|it| it.networks[0].id = bank.id);
+    refused("secret shop_key already exists", &|it| it.secrets[0].id = gold.id);
+    refused("service shop-web already exists", &|it| it.services[0].id = vault.id);
     let running = world.state.tasks_of(vault.id).next().unwrap().status.clone();
-    refused("container of task shop-web-1 exists already", &|it| it.tasks[0].status = running.clone());
-    refused("exists already", &|it| it.tasks[0].id = world.state.tasks_of(vault.id).next().unwrap().id);
+    refused("container of task shop-web-1 already exists", &|it| it.tasks[0].status = running.clone());
+    refused("already exists", &|it| it.tasks[0].id = world.state.tasks_of(vault.id).next().unwrap().id);
 }
 
 #[test]

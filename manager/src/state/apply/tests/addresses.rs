@@ -67,8 +67,12 @@ fn the_first_to_ask_has_an_address_until_it_gives_it_back_or_is_removed() {
     assert_eq!(ask(&mut world, 1, at(200), 1), Some(Granted));
     assert!(is_routed(&world, at(200)) && Audience::between(&before, &world.state).has(node(3)));
     world.take([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
-    assert_eq!(ask(&mut world, 2, at(200), 1), Some(Taken("container db on node host1".into())), "it may run on");
-    assert_eq!(ask(&mut world, 1, at(200), 2), Some(Granted), "its next daemon");
+    assert_eq!(
+        ask(&mut world, 2, at(200), 1),
+        Some(Taken("container db on node host1".into())),
+        "the container may still be running on the down node"
+    );
+    assert_eq!(ask(&mut world, 1, at(200), 2), Some(Granted), "a restarted daemon keeps its claim");
     say(&mut world, 1, Vec::new());
     assert!(!is_routed(&world, at(200)));
     assert_eq!(ask(&mut world, 2, at(200), 2), Some(Granted));
@@ -90,7 +94,7 @@ fn an_address_in_the_part_of_another_node_is_that_ones_to_give() {
     say(&mut world, 1, Vec::new());
     assert_eq!(ask(&mut world, 1, address, 1), Some(Open));
     say(&mut world, 2, yes);
-    assert!(!is_routed(&world, address), "it may have given it out since that answer");
+    assert!(!is_routed(&world, address), "the address may have been allocated since that response");
     let no = answer(&world, Taken("container x".into()));
     say(&mut world, 2, no);
     assert_eq!(claim_of(&world, 1).unwrap().verdict, Taken("container x on node host2".into()));

@@ -77,17 +77,17 @@ fn one_name_or_address_is_not_for_two_containers() {
     let named = ServiceSpec { container_name: Some("front".into()), mode: replicas(2), ..service("web") };
     assert_eq!(
         refusal(&mut world, stack([named])),
-        "service shop-web cannot have 2 containers, as it has a container_name"
+        "service shop-web cannot have 2 replicas because it has a container_name"
     );
     let addressed = ServiceSpec { mode: replicas(2), ..fixed("web", "10.1.0.9") };
-    let expected = "service shop-web cannot have 2 containers, as it has a fixed address";
+    let expected = "service shop-web cannot have 2 replicas because it has a fixed address";
     assert_eq!(refusal(&mut world, in_subnet("10.1.0.0/24", [addressed])), expected);
     let twice = in_subnet("10.1.0.0/24", [fixed("web", "10.1.0.9"), fixed("api", "10.1.0.9")]);
     assert_eq!(refusal(&mut world, twice), "service shop-web: address 10.1.0.9 already belongs to service shop-api");
     let outside = in_subnet("10.1.0.0/24", [fixed("web", "10.2.0.9")]);
     assert_eq!(
         refusal(&mut world, outside),
-        "service shop-web: address 10.2.0.9 is in no subnet of network shop_default; give the network a subnet that holds it"
+        "service shop-web: address 10.2.0.9 is not in any subnet of network shop_default; add a subnet that contains it"
     );
 }
 
@@ -121,9 +121,13 @@ fn a_published_port_has_one_holder() {
     let in_use = |port: u16| format!("service blog-web: port {port}/tcp is already published by service shop-web");
     let ask = |ports: Vec<PortSpec>| blog(|spec| spec.ports = ports);
     assert_eq!(refusal(&mut world, ask(vec![port(Some(8080))])), in_use(8080));
-    assert_eq!(refusal(&mut world, ask(vec![port(Some(30_000))])), in_use(30_000), "a port that Orca has chosen");
+    assert_eq!(
+        refusal(&mut world, ask(vec![port(Some(30_000))])),
+        in_use(30_000),
+        "an automatically allocated port conflicts too"
+    );
     let both = ask(vec![port(Some(30_000)), port(Some(8080))]);
-    assert_eq!(refusal(&mut world, both), in_use(30_000), "the first that it asks for");
+    assert_eq!(refusal(&mut world, both), in_use(30_000), "the first conflicting port is reported");
     let ip = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
     let one = PortSpec { host_ip: ip(1), ..port(Some(8080)) };
     assert_eq!(refusal(&mut world, ask(vec![one.clone()])), in_use(8080), "8080 is held on all addresses");
@@ -148,7 +152,7 @@ fn projects_of_two_nodes_may_publish_the_same_port() {
         assert!(refusal(&mut world, at(place)).ends_with("is already published by service shop-web"), "{place:?}");
     }
     world.state.cluster_mut().level = 1;
-    assert!(refusal(&mut world, at(Some(node(2)))).contains("published"), "managers of the release before refuse it");
+    assert!(refusal(&mut world, at(Some(node(2)))).contains("published"), "feature level 1 rejects the shared port");
     world.state.cluster_mut().level = 2;
     world.up(at(Some(node(2)))).unwrap();
 }

@@ -28,7 +28,7 @@ fn another_content_is_another_object_and_the_way_back_has_the_one_before() {
     let second = world.state.secret_named("shop_key").unwrap().id;
     assert_ne!(first, second);
     assert_eq!(held(&world, "web"), b"two");
-    assert!(world.state.secrets[&first].superseded, "it is kept for the way back");
+    assert!(world.state.secrets[&first].superseded, "the old version is kept for rollback");
     let web = world.service("web").clone();
     world.take([Command::RollbackService { service: web.id, failed: None, seen: web.meta.version }]);
     world.finish();
@@ -54,7 +54,7 @@ fn what_nothing_can_go_back_to_is_collected() {
     limit(&mut world);
     world.finish();
     let held: Vec<&[u8]> = world.state.secrets.values().map(|secret| secret.spec.data.reveal()).collect();
-    assert_eq!(held.len(), 2, "the present one, and the one to go back to: {}", held.len());
+    assert_eq!(held.len(), 2, "expected the current version and the rollback target, found {}", held.len());
     assert!(held.contains(&&b"four"[..]) && held.contains(&&b"three"[..]));
 }
 
@@ -93,13 +93,13 @@ fn withdraw(world: &mut World, name: &str) -> Result<(), String> {
 fn a_secret_is_given_once_and_goes_when_no_service_has_it() {
     let mut world = World::new(1);
     create_secret(&mut world, "key", b"one").unwrap();
-    assert_eq!(create_secret(&mut world, "key", b"two").unwrap_err(), "secret key exists already");
+    assert_eq!(create_secret(&mut world, "key", b"two").unwrap_err(), "secret key already exists");
     assert!(create_secret(&mut world, "none", b"").unwrap_err().contains("larger than 0 bytes"));
     let large = create_secret(&mut world, "large", &[7; 500 * 1024 + 1]).unwrap_err();
-    assert_eq!(large, "secret large has 512001 bytes, and at most 512000 are allowed");
+    assert_eq!(large, "secret large is too large: 512001 bytes, but at most 512000 are allowed");
     assert!(create_secret(&mut world, "a/b", b"x").unwrap_err().contains("a/b"));
     world.converge();
-    assert!(world.state.secret_named("key").is_some(), "one of no stack stays though nothing uses it");
+    assert!(world.state.secret_named("key").is_some(), "an unused secret that belongs to no stack is kept");
 
     let with = |name: &str| {
         let mut web = rolling("web", |_| ());

@@ -43,7 +43,7 @@ fn a_cluster_has_networks_of_no_stack_and_a_lone_node_has_none() {
     assert_eq!(world.state.networks[&back].subnets.len(), 1);
     for name in ["front", "bridge", "host", "none", "default"] {
         let refused = create(&mut world, shared(name, &[])).unwrap_err().to_string();
-        assert_eq!(refused, format!("network {name} exists already"));
+        assert_eq!(refused, format!("network {name} already exists"));
     }
     let refused = create(&mut world, shared("other", &["10.7.0.128/25"])).unwrap_err().to_string();
     assert_eq!(refused, "network other: subnet 10.7.0.128/25 overlaps with 10.7.0.0/24 of network front");
@@ -53,7 +53,7 @@ fn a_cluster_has_networks_of_no_stack_and_a_lone_node_has_none() {
     let description = model::NodeDescription { hostname: "host2".into(), subnets, ..description() };
     world.take([Command::RegisterNode { node: node(2), description }]);
     let refused = create(&mut world, shared("other", &["10.8.7.0/24"])).unwrap_err().to_string();
-    assert!(refused.contains("which node host2 has already (device eth0)"), "{refused}");
+    assert!(refused.contains("which is in use on node host2 (device eth0)"), "{refused}");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn it_stays_with_all_that_is_on_it() {
     assert!(refused.contains("service shop-web, which was on it before its last update"), "{refused}");
     let net = world.state.network_named(NET).unwrap().id;
     let refused = withdraw(&mut world, net).unwrap_err().to_string();
-    assert!(refused.starts_with("network shop_default goes with stack shop: use `orca down`"), "{refused}");
+    assert!(refused.starts_with("network shop_default belongs to stack shop: use `orca down`"), "{refused}");
     world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.converge();
     let attached = |network| Attached { network, names: vec!["db".into(), "abc".into()], addresses: Vec::new() };

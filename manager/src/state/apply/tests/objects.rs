@@ -19,7 +19,7 @@ fn nodes_come_and_go() {
     let mark = |state| Command::SetNodeState { node: node(1), state };
     let made = world.state.nodes[&node(1)].meta.created_at;
     assert_eq!(world.take([mark(NodeState::Down)]), [Event::Node(node(1))]);
-    assert_eq!(world.take([mark(NodeState::Down)]), [], "nothing new");
+    assert_eq!(world.take([mark(NodeState::Down)]), [], "repeating the same state emits no event");
     world.take([Command::RegisterNode { node: node(1), description: description() }]);
     let now = &world.state.nodes[&node(1)];
     assert_eq!((now.state, now.meta.created_at), (NodeState::Ready, made));
@@ -85,6 +85,6 @@ fn no_node_takes_the_key_of_another_in_the_mesh() {
     };
     world.take([register(1, 7)]);
     let refused = world.entry([register(2, 7)]).unwrap_err().to_string();
-    assert!(refused.starts_with("node host2 has the key of node host1 "), "{refused}");
+    assert!(refused.starts_with("node host2 has the same WireGuard key as node host1,"), "{refused}");
     world.take([register(1, 8), register(2, 7)]);
 }

@@ -161,7 +161,7 @@ fn tell(before: &State, after: &State, nodes: &mut BTreeMap<NodeId, Told>) {
             told.renew(after, *node, &due, |_| ());
         }
         let unknown = told.all().diff(&assignments(after, *node));
-        assert!(unknown.is_empty(), "node {node} does not know: {unknown:?}");
+        assert!(unknown.is_empty(), "node {node} is missing assignment changes: {unknown:?}");
     }
 }
 

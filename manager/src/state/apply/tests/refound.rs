@@ -90,8 +90,8 @@ fn a_removed_node_is_shut_out_as_long_as_any_certificate_of_its_may_be_valid() {
     at(hour, Command::UpdateCluster { spec: spec(hour) });
     at(2 * hour, remove(3));
     // Allow for a clock that is one day ahead.
-    assert!(at(91 * day, remove(4)), "forgotten while its certificate is valid");
-    assert!(!at(93 * day, remove(2)), "remembered for ever");
+    assert!(at(91 * day, remove(4)), "the node was unblocked while its certificate is valid");
+    assert!(!at(93 * day, remove(2)), "the node is still blocked after its certificate expired");
 }
 
 #[test]

@@ -45,10 +45,10 @@ fn a_stack_is_again_what_it_was() {
         world.up(app(word)).unwrap();
         world.finish();
     }
-    assert_eq!(numbers(&world), [(1, 0), (2, 0), (3, 0)], "the same again is no release");
+    assert_eq!(numbers(&world), [(1, 0), (2, 0), (3, 0)], "an identical deploy creates no release");
     back(&mut world, 1).unwrap();
     let now = |image: &str, config: &str| (image.to_owned(), config.to_owned(), "three".to_owned());
-    assert_eq!(runs(&world), now("one", "one"), "a secret that was rotated stays so");
+    assert_eq!(runs(&world), now("one", "one"), "a rollback does not undo a secret rotation");
     assert_eq!(numbers(&world).last(), Some(&(4, 1)));
     // Release 0 means the previous release, so repeating it toggles between two.
     back(&mut world, 0).unwrap();
@@ -94,7 +94,11 @@ fn the_way_back_runs_no_older_migration_and_leaves_a_number_to_who_scales() {
     let images: Vec<String> = world.live("web").iter().map(|task| task.spec.container.image.clone()).collect();
     assert_eq!((images, world.tasks("migrate").len()), (vec!["one".to_owned(); 4], ran));
     assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::RollbackCompleted);
-    assert_eq!(world.service("migrate").spec.container.image, "one", "the next release compares itself with that");
+    assert_eq!(
+        world.service("migrate").spec.container.image,
+        "one",
+        "the next deploy is compared with the restored spec"
+    );
 }
 
 #[test]

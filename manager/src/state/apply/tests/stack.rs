@@ -169,16 +169,16 @@ fn steps_pass_once_and_go_with_their_service() {
     let failed = world.task("web-pre_start-0");
     world.end(&failed, TaskState::Failed, 3);
     up(&mut world, vec![service("web"), step()]);
-    assert_eq!(world.task("web-pre_start-0").continues, Some(failed.id), "one that failed is tried again");
+    assert_eq!(world.task("web-pre_start-0").continues, Some(failed.id), "a failed step is retried");
     world.converge();
     let passed = world.task("web-pre_start-0");
     world.end(&passed, TaskState::Complete, 0);
     up(&mut world, vec![service("web"), step()]);
-    assert_eq!(world.task("web-pre_start-0").id, passed.id, "it has passed");
+    assert_eq!(world.task("web-pre_start-0").id, passed.id, "a completed step does not run again");
     up(&mut world, vec![service("db")]);
-    assert!(!world.service("web-pre_start-0").removing, "its service was not spoken of");
+    assert!(!world.service("web-pre_start-0").removing, "the deploy did not include the step's service");
     up(&mut world, vec![service("web")]);
-    assert!(world.service("web-pre_start-0").removing, "its service no longer has it");
+    assert!(world.service("web-pre_start-0").removing, "the service no longer declares the step");
     up(&mut world, vec![service("web"), step()]);
     let keys = vec!["web".to_owned()];
     world.take([Command::RemoveStack { stack: "shop".into(), services: keys }]);
@@ -224,9 +224,9 @@ fn roll(world: &mut World, next: u64) {
     for _ in 0..200 {
         let before = world.state.version;
         world.settle();
-        assert!(serving(world, "web", 1..=next) >= 2, "one at a time");
+        assert!(serving(world, "web", 1..=next) >= 2, "web tasks must be replaced one at a time");
         let waits = serving(world, "web", 1..=next - 1) == 3;
-        assert!(waits || serving(world, "db", next..=next) == 3, "it does not serve yet");
+        assert!(waits || serving(world, "db", next..=next) == 3, "web was updated before db was ready");
         world.run_agents();
         if world.state.version == before && !world.wait() {
             break;
@@ -322,12 +322,12 @@ fn what_is_not_to_start_waits_for_its_user() {
     world.up_with(app("one"), |apply| apply.no_start = true).unwrap();
     world.settle();
     assert!(world.task("web").intent.stopped && world.task("db").intent.stopped);
-    assert_eq!(world.service("web").endpoint.ports, [], "nobody answers yet");
+    assert_eq!(world.service("web").endpoint.ports, [], "ports are not published before the service starts");
     let (ids, web) = (world.ids, world.task("web"));
     world.take([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
     world.settle();
-    assert!(!world.service("web").held && world.service("db").held, "each service by itself");
-    assert_eq!(world.task("web").desired, TaskState::Ready, "it waits for db as ever");
+    assert!(!world.service("web").held && world.service("db").held, "each service is started separately");
+    assert_eq!(world.task("web").desired, TaskState::Ready, "web still waits for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
     world.up_with(app("one"), |apply| apply.start_stopped = true).unwrap();
     world.converge();
@@ -352,7 +352,11 @@ fn forced_services_are_made_anew_and_volumes_are_renewed_from_then_on() {
     world.up(shop()).unwrap();
     world.converge();
     let since = |world: &World, key: &str| world.task(key).volumes_since;
-    assert_eq!((since(&world, "web"), since(&world, "free")), (Some(0), None), "what is not pinned hands nothing on");
+    assert_eq!(
+        (since(&world, "web"), since(&world, "free")),
+        (Some(0), None),
+        "an unpinned service does not inherit volumes"
+    );
     let force = |apply: &mut ApplyStack| {
         apply.force = vec!["web".into()];
         apply.renew_volumes = true;
@@ -364,5 +368,9 @@ fn forced_services_are_made_anew_and_volumes_are_renewed_from_then_on() {
     world.up_with(shop(), |apply| apply.force = vec!["web".into(), "db".into()]).unwrap();
     world.converge();
     assert_eq!((version(&world, "web"), version(&world, "db")), (3, 2));
-    assert_eq!((since(&world, "web"), since(&world, "db")), (Some(2), Some(0)), "those of version 2 are handed on");
+    assert_eq!(
+        (since(&world, "web"), since(&world, "db")),
+        (Some(2), Some(0)),
+        "the volumes of version 2 are inherited"
+    );
 }

@@ -84,13 +84,13 @@ fn reports_only_go_forward_and_come_from_the_tasks_node() {
     (next.state, next.revision) = (TaskState::Failed, next.revision + 5);
     let report = |node, status| Command::ReportStatuses { node, reports: vec![(task.id, status)] };
     assert_eq!(world.take([report(task.node.unwrap(), old)]), [], "the same revision");
-    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "a state further back");
+    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "an earlier state");
     assert_eq!(world.take([report(other, next.clone())]), [], "another node");
     assert_eq!(world.take([report(task.node.unwrap(), next)]), [Event::Task(task.id)]);
     back.revision += 1;
-    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "an end is an end");
+    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "a terminal state is final");
     let gone = Command::ReportStatuses { node: node(1), reports: vec![(TaskId::from_random(9), back)] };
-    assert_eq!(world.take([gone]), [], "a task that is gone");
+    assert_eq!(world.take([gone]), [], "a deleted task");
 }
 
 #[test]
@@ -108,7 +108,8 @@ fn decisions_on_what_has_changed_meanwhile_are_refused() {
     for command in stale {
         let refused = world.entry([command]).unwrap_err();
         let now = world.task("web").meta.version;
-        let words = format!("task {} has changed meanwhile (version {seen} was seen, {now} is current)", task.id);
+        let words =
+            format!("task {} was modified concurrently (expected version {seen}, current version {now})", task.id);
         assert_eq!(refused.to_string(), words);
     }
 }

@@ -35,7 +35,7 @@ fn to_hex(bytes: &[u8]) -> String {
 /// Compares the encoding with a golden file as hex text, so that a failure prints the new encoding.
 fn hold((name, golden): (&str, &str), now: &[u8]) {
     let now = to_hex(now);
-    assert!(golden == now, "{name} is written in other words than tests/golden/{name}-1.hex has; it is now\n{now}");
+    assert!(golden == now, "the encoding of {name} differs from tests/golden/{name}-1.hex; it is now\n{now}");
 }
 
 fn hold_entry(golden: (&str, &str), entry: &Entry) {
